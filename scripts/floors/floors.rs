@@ -17,31 +17,13 @@ use std::sync::LazyLock;
 const LARGEST_CIRCLE: usize = 3;
 
 /// The crates that still have larger circles.
-const WITH_LARGE_CIRCLES: &[&str] = &[
-    "ctl",
-    "ctl/discovery",
-    "ctl/homefs",
-    "ctl/relay",
-    "ctl/runtime",
-    "ctl/state",
-];
+const WITH_LARGE_CIRCLES: &[&str] = &["ctl"];
 
 /// The crates whose `lib.rs` has no floors yet.
-const WITHOUT_FLOORS: &[&str] = &[
-    "ctl",
-    "ctl/checkpoint",
-    "ctl/cluster",
-    "ctl/discovery",
-    "ctl/homefs",
-    "ctl/host",
-    "ctl/net",
-    "ctl/proto",
-    "ctl/relay",
-    "ctl/replica",
-    "ctl/runtime",
-    "ctl/switchover",
-    "ctl/sys",
-];
+const WITHOUT_FLOORS: &[&str] = &["ctl"];
+
+/// Modules of `ctl/runtime` that implement its `Runtime`, and so belong on a higher floor than their directory.
+const ABOVE_THEIR_FLOOR: [&str; 2] = ["systemd::adapter", "systemd::launcher"];
 
 struct Crate {
     /// The text of its `lib.rs`.
@@ -139,7 +121,7 @@ fn no_circle_spans_more_than_three_files() {
 /// The `image.rs` of a resource is not part of it if `image/mod.rs` declares it.
 #[test]
 fn no_circle_spans_two_resources() {
-    hold(WITH_LARGE_CIRCLES, |member| {
+    hold(&[], |member| {
         circles(&member.imports, 1, |module| {
             let is_resource = module.starts_with("resources::");
             is_resource.then(|| ancestor(module, 2))
@@ -147,22 +129,29 @@ fn no_circle_spans_two_resources() {
     });
 }
 
-/// Each paragraph of a `lib.rs` is a floor, whose modules import only from the paragraphs before it.
+/// Each paragraph of a `lib.rs` is a floor, whose modules import only from the paragraphs before it, unless it says that they
+/// import each other.
 #[test]
 fn no_import_runs_upwards() {
     hold(WITHOUT_FLOORS, |member| {
+        let paragraphs = Vec::from_iter(member.root.split("\n\n"));
         let floor = |module: &str| {
             let declaration = format!("mod {module};");
-            let mut paragraphs = member.root.split("\n\n");
-            paragraphs.position(|text| text.contains(&declaration))
+            paragraphs
+                .iter()
+                .position(|text| text.contains(&declaration))
         };
         listed(&member.imports, |import| {
             let [from, to] = [&import.from, &import.to].map(|module| ancestor(module, 1));
-            // The items of `lib.rs` itself are on no floor.
-            from != to
-                && floor(from)
-                    .zip(floor(to))
-                    .is_some_and(|(from, to)| from <= to)
+            if from == to || ABOVE_THEIR_FLOOR.contains(&import.from.as_str()) {
+                return false;
+            }
+            match floor(from).zip(floor(to)) {
+                Some((from, to)) if from == to => !paragraphs[to].contains("import each other"),
+                Some((from, to)) => from < to,
+                // The items of `lib.rs` itself are on no floor.
+                None => false,
+            }
         })
     });
 }

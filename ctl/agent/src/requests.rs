@@ -2,6 +2,7 @@
 //! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
 //! users may only migrate, checkpoint and restore their own processes, and attach to their terminals.
 
+use pmig_relay::poll;
 use std::fs;
 use std::fs::Permissions;
 use std::io;
@@ -29,7 +30,6 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
-use pmig_relay::mailbox;
 use pmig_sys::net::rights;
 
 use crate::agent::Agent;
@@ -231,7 +231,7 @@ fn lend(agent: &Agent, attachment: Attachment, stream: &mut UnixStream) -> Resul
     let is_over = |file| wait_readable(file, Duration::ZERO).unwrap_or(true);
     let files = [stream.as_fd(), attachment.lease.as_fd()];
     while !agent.is_ended() && !files.into_iter().any(is_over) {
-        mailbox::wait(&files, LEND_INTERVAL).map_err(&lost)?;
+        poll::wait(&files, LEND_INTERVAL).map_err(&lost)?;
     }
     Ok(())
 }

@@ -5,13 +5,20 @@
 //! needs one after each restore or restart of the agent.
 #![forbid(unsafe_code)]
 
-pub mod baseline;
-pub mod encryption;
+// Each paragraph is a floor, which imports only from those before it.
 pub mod error;
+
 pub mod format;
-mod index;
-pub mod reader;
 pub mod series;
+
+pub mod encryption;
+mod index;
+
+pub mod reader;
+
+pub mod baseline;
+
+pub mod writer;
+
 #[cfg(test)]
 mod tests;
-pub mod writer;

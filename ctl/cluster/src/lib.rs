@@ -5,10 +5,15 @@
 //! durations since any fixed instant.
 #![forbid(unsafe_code)]
 
+// Each paragraph is a floor, which imports only from those before it.
+pub mod offer;
+
+pub mod placement;
+
+pub mod packet;
+
 pub mod balancer;
 mod membership;
-pub mod offer;
-pub mod packet;
-pub mod placement;
 mod reservations;
+
 pub mod trader;

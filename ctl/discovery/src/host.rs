@@ -6,7 +6,9 @@ use crate::layout::Class;
 use crate::mounts::Mounts;
 use nix::errno::Errno;
 use nix::libc;
+use nix::unistd::geteuid;
 use pmig_host::file_systems::is_shared;
+use pmig_sys::setns;
 use std::fs;
 use std::fs::Metadata;
 use std::io;
@@ -212,5 +214,14 @@ impl Host {
             metadata,
             links,
         }))
+    }
+}
+
+/// Runs `work` in the host's namespaces, whichever the caller has entered.
+pub(crate) fn on_host<T: Send>(work: impl FnOnce(&Host) -> io::Result<T> + Send) -> io::Result<T> {
+    let run = || work(&Host::new(Path::new("/"), Mounts::of("thread-self")?)?);
+    match geteuid().is_root() {
+        true => setns::outside(run),
+        false => run(),
     }
 }

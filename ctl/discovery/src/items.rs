@@ -3,6 +3,8 @@
 
 use crate::claim::Claim;
 use crate::claim::Sign;
+use crate::discovered::Discovery;
+use crate::discovered::Overrides;
 use crate::doubt;
 use crate::doubt::Rival;
 use crate::host::existing;
@@ -14,8 +16,6 @@ use crate::layout::Class;
 use crate::processes::Processes;
 use crate::tree;
 use crate::tree::Tree;
-use crate::Discovery;
-use crate::Overrides;
 use bytesize::ByteSize;
 use pmig_core::obstacle::source::CHATTR_LOST;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;

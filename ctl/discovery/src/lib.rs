@@ -5,71 +5,52 @@
 //! directory. They make claims on paths, which are then merged into items, measured, and checked for doubt.
 #![forbid(unsafe_code)]
 
-mod claim;
-mod declarations;
-mod doubt;
-mod dpkg;
+// Each paragraph is a floor, which imports only from those before it.
 mod firewall;
-mod host;
-mod items;
 mod layout;
 mod mentions;
 mod mounts;
+
+mod host;
 mod processes;
+
+mod claim;
+mod declarations;
+mod dpkg;
 mod remote;
+mod tree;
+
+mod doubt;
 mod service;
-pub mod surroundings;
 mod system_files;
+
+pub mod surroundings;
+
+mod discovered;
+
+mod items;
+mod unclaimed;
+
+mod workloads;
+
 #[cfg(test)]
 mod tests;
-mod tree;
-mod unclaimed;
-mod workloads;
 
 pub use firewall::Openings;
 pub use unclaimed::reconcile_group;
 
-use crate::host::Host;
-use crate::mounts::Mounts;
+use crate::host::on_host;
 use crate::processes::Processes;
-use crate::surroundings::References;
-use nix::unistd::geteuid;
+pub use discovered::join_surroundings;
+pub use discovered::Discovery;
+pub use discovered::Overrides;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::manager;
-use pmig_sys::setns;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
-
-/// What the administrator adds and takes away, and what its group changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Overrides {
-    /// Absolute paths that move.
-    pub added: Vec<PathBuf>,
-    /// Absolute paths that stay.
-    pub excluded: Vec<PathBuf>,
-    /// The cgroups of the workloads that move with it, and so put nothing in doubt.
-    pub group: Vec<String>,
-    /// The items that those write.
-    pub written_by_group: Vec<PathBuf>,
-    /// Whether the contents of the items are left unread, and unclaimed data is not searched for.
-    pub skips_digests: bool,
-}
-
-/// A workload, with a note for each item and any refusals.
-#[derive(Clone, Debug, Default)]
-pub struct Discovery {
-    /// Without its lineage.
-    pub workload: Workload,
-    /// The source's obstacles.
-    pub found: Vec<Found>,
-    /// The PID of each other process that has a share in an item, with the path of that.
-    pub sharers: Vec<(u32, PathBuf)>,
-    /// For [`surroundings::describe`].
-    pub references: References,
-}
 
 /// Finds the data of the service `unit`, whose running processes are `pids`.
 pub fn of_service(unit: &str, pids: &[u32], overrides: &Overrides) -> io::Result<Discovery> {
@@ -106,13 +87,4 @@ pub fn missing_mounts(workload: &Workload) -> io::Result<Vec<Found>> {
         return Ok(Vec::new());
     }
     on_host(|host| remote::missing(host, &workload.remote_mounts))
-}
-
-/// Runs `work` in the host's namespaces, whichever the caller has entered.
-fn on_host<T: Send>(work: impl FnOnce(&Host) -> io::Result<T> + Send) -> io::Result<T> {
-    let run = || work(&Host::new(Path::new("/"), Mounts::of("thread-self")?)?);
-    match geteuid().is_root() {
-        true => setns::outside(run),
-        false => run(),
-    }
 }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The rules, on hosts that are built in temporary directories.
 
+use crate::discovered::Discovery;
+use crate::discovered::Overrides;
 use crate::dpkg::Status;
 use crate::host::Host;
 use crate::mentions::paths_in;
@@ -9,8 +11,6 @@ use crate::mounts::Mounts;
 use crate::processes::Process;
 use crate::processes::Processes;
 use crate::workloads;
-use crate::Discovery;
-use crate::Overrides;
 use pmig_host::paths::path_of;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;

@@ -3,6 +3,7 @@
 
 use crate::claim::Claim;
 use crate::claim::Sign;
+use crate::discovered::Discovery;
 use crate::dpkg::Lists;
 use crate::host::Host;
 use crate::host::LOGIN_UIDS;
@@ -13,7 +14,6 @@ use crate::layout::Class;
 use crate::service::Service;
 use crate::system_files;
 use crate::system_files::Signs;
-use crate::Discovery;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;

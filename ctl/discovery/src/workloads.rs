@@ -3,6 +3,8 @@
 
 use crate::claim::Claim;
 use crate::claim::Sign;
+use crate::discovered::Discovery;
+use crate::discovered::Overrides;
 use crate::doubt::Rival;
 use crate::host::Host;
 use crate::items::Facts;
@@ -13,8 +15,6 @@ use crate::service::Catalog;
 use crate::service::Service;
 use crate::surroundings::References;
 use crate::unclaimed;
-use crate::Discovery;
-use crate::Overrides;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager::Properties;

@@ -14,15 +14,27 @@
 //! A lease spares a repeated open that check, and makes the change wait instead.
 #![forbid(unsafe_code)]
 
-mod client;
+// Each paragraph is a floor, which imports only from those before it.
 mod credentials;
+mod stand_in;
+
 mod protocol;
+
+mod sockets;
+
+mod paths;
+
+mod automount;
+
+mod trail;
+
+mod store;
+
+mod client;
+mod server;
+
 #[cfg(test)]
 mod released;
-mod server;
-mod sockets;
-mod stand_in;
-mod store;
 
 use pmig_relay::files::FilesSetup;
 use pmig_relay::mailbox::Mailbox;

@@ -501,3 +501,6 @@ pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<(u64, Body<'_, 
     let (id, rest) = postcard::take_from_bytes(bytes).ok()?;
     Some((id, postcard::take_from_bytes(rest).ok()))
 }
+
+/// Names a client.
+pub(crate) type SessionId = u32;

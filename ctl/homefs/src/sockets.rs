@@ -2,15 +2,16 @@
 //! Makes sockets for the addresses of [`crate::protocol`], at either end.
 
 use crate::protocol::Address;
-use crate::store::paths;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_sys::net;
+use pmig_sys::procfs;
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 
 /// Returns the root directory of a view.
@@ -93,7 +94,7 @@ pub(crate) fn connect(kind: i32, address: &Address) -> io::Result<OwnedFd> {
 
 /// Returns the `struct sockaddr` by which this process reaches an open socket file.
 pub(crate) fn name_of(file: &File) -> io::Result<Vec<u8>> {
-    Ok(unix_name(paths::link(file)?.as_bytes()))
+    Ok(unix_name(procfs::path::own_fd(file.as_raw_fd()).as_bytes()))
 }
 
 pub(crate) fn connect_to_file(kind: i32, file: &File) -> io::Result<OwnedFd> {

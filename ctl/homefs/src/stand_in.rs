@@ -6,7 +6,7 @@ use nix::sys::prctl;
 use nix::unistd;
 use nix::unistd::Pid;
 use pmig_relay::files::StandIn;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::job;
 use std::ffi::CString;
 use std::io;
@@ -28,8 +28,7 @@ pub(crate) fn run(own: StandIn, server: OwnedFd) -> io::Result<()> {
     let mut group = own.group.map(|id| Pid::from_raw(id as i32));
     loop {
         group.take_if(|id| unistd::setpgid(Pid::this(), *id).is_ok());
-        let mut entries =
-            [server.as_fd(), signals.as_fd()].map(|fd| mailbox::entry(fd, libc::POLLIN));
+        let mut entries = [server.as_fd(), signals.as_fd()].map(|fd| poll::entry(fd, libc::POLLIN));
         job::poll(&mut entries, group.map(|_| JOIN_INTERVAL))?;
         if entries[0].revents != 0 {
             return Ok(());

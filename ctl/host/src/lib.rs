@@ -2,6 +2,7 @@
 //! This host as pmig sees it: its processes, namespaces, paths and addresses, and the findings and errors about them.
 #![forbid(unsafe_code)]
 
+// Each paragraph is a floor, which imports only from those before it.
 pub mod addresses;
 pub mod bridges;
 pub mod error;
@@ -11,14 +12,18 @@ pub mod logs;
 pub mod modules;
 pub mod namespaces;
 pub mod paths;
-pub mod process;
 pub mod process_tree;
 pub mod report;
-pub mod set_aside;
-pub mod surroundings;
+
+pub mod process;
 pub mod symlinks;
 pub mod view;
+
+// These import each other.
+pub mod surroundings;
 pub mod workload;
+
+pub mod set_aside;
 
 #[cfg(test)]
 #[path = "../../tests/released/covers.rs"]

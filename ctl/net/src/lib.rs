@@ -2,7 +2,11 @@
 //! Connections between agents: transports, the cluster's certificates, and the control link of a migration.
 #![forbid(unsafe_code)]
 
-pub mod cancel;
-pub mod link;
-pub mod transport;
+// Each paragraph is a floor, which imports only from those before it.
 pub mod trust;
+
+pub mod transport;
+
+pub mod cancel;
+
+pub mod link;

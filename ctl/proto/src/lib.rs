@@ -3,15 +3,19 @@
 //! and order.
 #![forbid(unsafe_code)]
 
+// Each paragraph is a floor, which imports only from those before it.
 mod exit_status;
-mod failure;
-mod frame;
-mod messages;
 mod migration_id;
 mod options;
-mod reports;
 mod schema;
 mod target;
+
+mod failure;
+
+mod frame;
+
+mod messages;
+mod reports;
 
 pub use exit_status::ExitStatus;
 pub use failure::listed;

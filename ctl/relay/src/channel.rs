@@ -8,6 +8,8 @@
 //! ([`Event::Readable`]), and reads when the proxy has seen a task wait for it ([`Event::Want`]).
 
 use crate::datagram;
+use crate::flow::Flow;
+use crate::flow::Item;
 use crate::frame::Kind;
 use crate::message::Event;
 use crate::message::Message;
@@ -28,9 +30,6 @@ use nix::sys::socket::Shutdown;
 use pmig_sys::net::rights;
 use pmig_sys::terminal::Termios;
 use pmig_wire::netlink::ANY_BYTES;
-use serde::Deserialize;
-use serde::Serialize;
-use std::collections::VecDeque;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
@@ -58,50 +57,6 @@ pub(crate) enum Side {
     Remote,
 }
 
-/// Something received that waits for its turn.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Item {
-    /// Data, and the credit for writing it.
-    Data(Vec<u8>, u64),
-    Termios(Termios),
-    End,
-    Reset,
-}
-
-/// The progress of both directions of a channel.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flow {
-    pub(crate) inbox: VecDeque<Item>,
-    /// How much of the first item is written.
-    pub(crate) written: usize,
-    /// The total cost of what was received, written, and credited to the other end.
-    received: u64,
-    delivered: u64,
-    credited: u64,
-    /// The total cost of what was sent, and what the other end has credited.
-    sent: u64,
-    credit: u64,
-    /// Whether nothing more is read from the file, and whether nothing more is written to it.
-    pub(crate) is_read_out: bool,
-    pub(crate) is_written_out: bool,
-    /// Whether a write has consumed the `ECONNRESET` that a read would have got.
-    is_reset: bool,
-    /// Whether input at home is announced and not yet wanted.
-    pub(crate) is_offered: bool,
-}
-
-impl Flow {
-    /// Returns that of a connection which has been reset.
-    pub fn reset() -> Self {
-        Self {
-            is_read_out: true,
-            is_written_out: true,
-            is_reset: true,
-            ..Self::default()
-        }
-    }
-}
-
 /// One end of a channel.
 #[derive(Debug)]
 pub(crate) struct Channel {
@@ -115,7 +70,7 @@ pub(crate) struct Channel {
     /// At home: whether the deputy is in the background of this terminal.
     pub(crate) is_background: bool,
     pub(crate) passing: Passing,
-    /// For a passed file: see [`crate::spec::ProxySetup::identities`].
+    /// For a passed file: see [`crate::setup::ProxySetup::identities`].
     pub(crate) identity: Option<u64>,
     /// For a UDP socket: how many datagrams it had dropped at the start, until more are reported.
     pub(crate) drops: Option<u32>,

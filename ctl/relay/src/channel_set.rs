@@ -2,11 +2,11 @@
 //! The channels of one end of a stream.
 
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channel::CHUNK;
-use crate::mailbox;
+use crate::flow::Flow;
 use crate::message::Event;
+use crate::poll;
 use crate::spec::ChannelId;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
@@ -132,7 +132,7 @@ impl ChannelSet {
         let entry = |one: &Channel| {
             Some((
                 one.spec.id,
-                mailbox::entry(one.fd.as_fd(), one.interest(stream)?),
+                poll::entry(one.fd.as_fd(), one.interest(stream)?),
             ))
         };
         let (polled, entries) = self.all.values().filter_map(entry).unzip();

@@ -5,7 +5,7 @@ use crate::channel::errno;
 use crate::channel::Channel;
 use crate::channel::CHUNK;
 use crate::frame::MAX_BODY;
-use crate::mailbox;
+use crate::poll;
 use crate::spec::Endpoint;
 use crate::stream::Stream;
 use nix::errno::Errno;
@@ -72,7 +72,7 @@ impl Channel {
 
     /// Tells end of file from an empty packet, which other packets may follow.
     fn is_at_end(&self) -> std::io::Result<bool> {
-        let mut entry = [mailbox::entry(self.fd.as_fd(), libc::POLLRDHUP)];
+        let mut entry = [poll::entry(self.fd.as_fd(), libc::POLLRDHUP)];
         job::poll(&mut entry, Some(Duration::ZERO))?;
         // `FIONREAD` counts all packets (`unix_inq_len()`).
         Ok(entry[0].revents != 0 && file::pipe_queued_bytes(self.fd.as_fd())? == 0)
@@ -106,8 +106,8 @@ impl Channel {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::channel::Flow;
     use crate::channel::Side;
+    use crate::flow::Flow;
     use crate::message::Event;
     use crate::spec::ChannelSpec;
     use crate::tests::data;

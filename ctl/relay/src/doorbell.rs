@@ -6,7 +6,7 @@
 //! The agent writes the abstract name of a listener and a secret into it. The relay connects, and sends the file descriptor
 //! if it is told that secret: the name may be another process's by then. A stopped relay does not answer.
 
-use crate::mailbox;
+use crate::poll;
 use nix::sys::epoll::Epoll;
 use nix::sys::epoll::EpollCreateFlags;
 use nix::sys::epoll::EpollEvent;
@@ -79,7 +79,7 @@ impl Doorbell {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let agent = socket::socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
         socket::connect(agent.as_raw_fd(), &UnixAddr::new_abstract(name)?)?;
-        mailbox::wait(&[agent.as_fd()], ANSWER_LIMIT)?;
+        poll::wait(&[agent.as_fd()], ANSWER_LIMIT)?;
         let mut told = [0; LENGTH];
         if nix::unistd::read(&agent, &mut told)? != LENGTH || told != secret {
             return Err(io::ErrorKind::PermissionDenied.into());
@@ -106,7 +106,7 @@ pub(crate) fn ring(pid: u32, fd: i32) -> io::Result<OwnedFd> {
     pipe.write_all(&ring)?;
     let deadline = Instant::now() + ANSWER_LIMIT;
     while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-        if !mailbox::wait(&[listener.as_fd()], left)? {
+        if !poll::wait(&[listener.as_fd()], left)? {
             continue;
         }
         let (mut relay, _) = listener.accept()?;
@@ -123,13 +123,14 @@ pub(crate) fn ring(pid: u32, fd: i32) -> io::Result<OwnedFd> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mailbox;
 
     #[test]
     fn the_agent_gets_the_mailbox_without_pidfd_getfd() -> io::Result<()> {
         let (own, agent_end) = mailbox::pair()?;
         let (doorbell, writer) = Doorbell::new(own.as_fd())?;
         let agent = std::thread::spawn(move || ring(std::process::id(), writer.as_raw_fd()));
-        assert!(mailbox::wait(&[doorbell.either()], Duration::MAX)?);
+        assert!(poll::wait(&[doorbell.either()], Duration::MAX)?);
         doorbell.answer(agent_end.as_fd())?;
         let got = agent.join().expect("no panic")?;
         assert_eq!(stat::fstat(got)?.st_ino, stat::fstat(agent_end)?.st_ino);

@@ -6,14 +6,15 @@
 
 use crate::channel;
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channels::Channels;
+use crate::flow::Flow;
 use crate::mailbox;
 use crate::mailbox::Mailbox;
 use crate::mailbox::Order;
 use crate::message::Event;
 use crate::message::Message;
+use crate::poll;
 use crate::program::FORWARDER;
 use crate::spec::ChannelId;
 use crate::spec::Endpoint;
@@ -65,7 +66,7 @@ pub(crate) fn run(mailbox: Mailbox, is_home: bool) -> io::Result<()> {
         is_over: false,
     };
     while !forwarder.is_over {
-        let signal = mailbox::entry(signals.as_fd(), libc::POLLIN);
+        let signal = poll::entry(signals.as_fd(), libc::POLLIN);
         let mut entries = [forwarder.mailbox.entry(), signal];
         let arrived = forwarder.channels.step(&mut entries, None)?;
         if entries[0].revents != 0 {

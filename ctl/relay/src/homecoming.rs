@@ -5,54 +5,13 @@
 //! and answers with its own state. Neither has given anything up by that, so both go on if the migration is aborted.
 //! [`in_transit`] finds in the two states what has to be put back into the files.
 
-use crate::channel::Flow;
-use crate::channel::Item;
+use crate::flow::queued;
 use crate::message::Event;
 use crate::message::Message;
+use crate::setup::DeputyState;
+use crate::setup::RelayState;
 use crate::spec::ChannelId;
-use crate::spec::ChannelSpec;
-use crate::spec::DeputySetup;
-use crate::spec::Endpoint;
-use crate::spec::RelayState;
-use crate::stream::Backlog;
-use serde::Deserialize;
-use serde::Serialize;
 use std::collections::BTreeMap;
-
-/// All that a deputy knows. It comes with a file descriptor for each channel.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeputyState {
-    /// Its name, its channels, and whether it is stopped.
-    pub setup: DeputySetup,
-    /// Whether its job is in the background of its terminal.
-    pub is_background: bool,
-    pub(crate) flows: BTreeMap<ChannelId, Flow>,
-    pub(crate) backlog: Backlog,
-    /// How many `SIGCONT`s it has forwarded.
-    pub(crate) continues: u64,
-    /// The ID of the next connection that it accepts.
-    pub(crate) next_id: ChannelId,
-}
-
-impl From<DeputySetup> for DeputyState {
-    fn from(setup: DeputySetup) -> Self {
-        let last = setup.channels.iter().map(|spec| spec.id).max();
-        Self {
-            next_id: last.unwrap_or(0).wrapping_add(1),
-            setup,
-            ..Self::default()
-        }
-    }
-}
-
-impl DeputyState {
-    /// Returns how many bytes of the process's output a terminal or socket has not taken yet.
-    pub fn unwritten(&self, spec: &ChannelSpec) -> Option<usize> {
-        let flow = self.flows.get(&spec.id)?;
-        let waits = !flow.inbox.is_empty() && !matches!(spec.endpoint, Endpoint::Pipe { .. });
-        waits.then(|| queued(flow).map(<[u8]>::len).sum())
-    }
-}
 
 /// The data of one channel that is neither in its file nor with the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,15 +20,6 @@ pub struct InTransit {
     pub input: Vec<Vec<u8>>,
     /// What the process has written and the deputy has not.
     pub output: Vec<u8>,
-}
-
-fn queued(flow: &Flow) -> impl Iterator<Item = &[u8]> {
-    let all = flow.inbox.iter().enumerate();
-    all.filter_map(|(index, item)| match item {
-        Item::Data(data, _) if index == 0 => data.get(flow.written..),
-        Item::Data(data, _) => Some(data),
-        _ => None,
-    })
 }
 
 /// Returns the data of each channel that has any, or why the relay cannot end now.

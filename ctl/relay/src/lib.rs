@@ -14,35 +14,48 @@
 //! Landlock domain of its process, and may be unable to open any file.
 #![forbid(unsafe_code)]
 
-pub mod channel;
-pub mod channel_set;
-mod channels;
-mod datagram;
-pub mod deputy;
-mod doorbell;
-mod failure;
-pub mod files;
+// Each paragraph is a floor, which imports only from those before it.
 pub mod filter;
-pub mod forwarder;
+pub mod flow;
 pub mod frame;
-pub mod homecoming;
-mod link;
-pub mod mailbox;
-pub mod message;
-mod passing;
-pub mod program;
-pub mod proxy;
-mod session;
+pub mod poll;
 pub mod spec;
-pub mod stream;
-mod terminal;
-#[cfg(test)]
-mod tests;
-pub mod view;
 mod window;
 
+mod doorbell;
+pub mod files;
+mod link;
+pub mod message;
+
+pub mod stream;
+pub mod view;
+
+pub mod setup;
+
+// These import each other.
+pub mod channel;
+mod datagram;
+mod passing;
+
+pub mod channel_set;
+pub mod homecoming;
+pub mod mailbox;
+mod terminal;
+
+mod channels;
+mod failure;
+pub mod program;
+
+pub mod deputy;
+pub mod forwarder;
+pub mod proxy;
+mod session;
+
+#[cfg(test)]
+mod tests;
+
 use crate::mailbox::Mailbox;
-use crate::spec::Setup;
+use crate::setup::Setup;
 use pmig_sys::job::Startup;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
 use std::io;

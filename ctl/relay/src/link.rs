@@ -2,7 +2,7 @@
 //! One non-blocking connection of a [stream](crate::stream), and the frames that wait for it.
 
 use crate::frame::Frame;
-use crate::mailbox;
+use crate::poll;
 use std::collections::VecDeque;
 use std::io;
 use std::io::IoSlice;
@@ -66,10 +66,8 @@ impl Link {
     /// Returns what to wait for. Without a link the entry is ignored.
     pub(crate) fn entry(link: Option<&Self>) -> libc::pollfd {
         match link {
-            Some(link) if link.output.is_empty() => {
-                mailbox::entry(link.socket.as_fd(), libc::POLLIN)
-            }
-            Some(link) => mailbox::entry(link.socket.as_fd(), libc::POLLIN | libc::POLLOUT),
+            Some(link) if link.output.is_empty() => poll::entry(link.socket.as_fd(), libc::POLLIN),
+            Some(link) => poll::entry(link.socket.as_fd(), libc::POLLIN | libc::POLLOUT),
             None => libc::pollfd {
                 fd: -1,
                 events: 0,

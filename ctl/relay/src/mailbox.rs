@@ -14,16 +14,17 @@ use crate::doorbell::Doorbell;
 use crate::files::Grant;
 use crate::files::JobRights;
 use crate::files::StandIn;
+use crate::poll::entry;
+use crate::poll::wait;
+use crate::setup::Setup;
 use crate::spec::Forwarded;
 use crate::spec::Origin;
-use crate::spec::Setup;
 use nix::sys::socket::socketpair;
 use nix::sys::socket::AddressFamily;
 use nix::sys::socket::MsgFlags;
 use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::job;
 use pmig_sys::memory;
 use pmig_sys::net::rights;
 use pmig_sys::process;
@@ -188,13 +189,6 @@ pub fn receive<T: DeserializeOwned>(from: BorrowedFd<'_>) -> io::Result<(T, Vec<
     Ok((value, files))
 }
 
-/// Waits at most `limit` until one of `files` is readable or has hung up. Returns whether the first is.
-pub fn wait(files: &[BorrowedFd<'_>], limit: Duration) -> io::Result<bool> {
-    let mut entries: Vec<_> = files.iter().map(|fd| entry(*fd, libc::POLLIN)).collect();
-    job::poll(&mut entries, Some(limit))?;
-    Ok(entries.first().is_some_and(|first| first.revents != 0))
-}
-
 /// Waits until the relay `pid` has answered on `socket`. It fails once that has not run for a whole `limit`, or after 30 of them.
 pub fn await_answer(pid: u32, socket: BorrowedFd<'_>, limit: Duration) -> io::Result<()> {
     /// Its user can keep a relay busy for ever.
@@ -299,15 +293,6 @@ fn sign(bytes: &[u8]) {
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
     // The relay holds the other end itself, and writes only a few signs.
     let _ = nix::sys::socket::send(OWN_END, bytes, flags);
-}
-
-/// Returns an entry for `poll`.
-pub fn entry(fd: BorrowedFd<'_>, events: i16) -> libc::pollfd {
-    libc::pollfd {
-        fd: fd.as_raw_fd(),
-        events,
-        revents: 0,
-    }
 }
 
 /// A relay's side of its mailbox. Both ends stay open until the process exits, so that a failure can be told.

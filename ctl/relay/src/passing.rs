@@ -6,13 +6,13 @@
 //! an empty pipe.
 
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::datagram::grow_send_buffer;
+use crate::flow::Flow;
 use crate::frame::Notice;
-use crate::mailbox;
 use crate::message::Event;
 use crate::message::Message;
+use crate::poll;
 use crate::spec::ChannelId;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
@@ -219,7 +219,7 @@ impl Channel {
 
     /// Fails with `EAGAIN` where a pipe without `O_NONBLOCK` would block.
     pub(crate) fn ensure_ready(&self, events: i16) -> nix::Result<()> {
-        let mut entry = [mailbox::entry(self.fd.as_fd(), events)];
+        let mut entry = [poll::entry(self.fd.as_fd(), events)];
         let is_ready = |entry: &mut [libc::pollfd; 1]| {
             job::poll(entry, Some(Duration::ZERO)).is_ok() && entry[0].revents != 0
         };

@@ -5,7 +5,8 @@ use crate::files::ClientSetup;
 use crate::files::FilesSetup;
 use crate::files::ViewSetup;
 use crate::mailbox;
-use crate::spec::Setup;
+use crate::poll;
+use crate::setup::Setup;
 use crate::view;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
@@ -172,7 +173,7 @@ impl Spawned {
             .chain(files.iter().map(AsFd::as_fd))
             .collect();
         mailbox::send(own, setup, &files)?;
-        mailbox::wait(&[own, pidfd.as_fd()], START_LIMIT)?;
+        poll::wait(&[own, pidfd.as_fd()], START_LIMIT)?;
         mailbox::require_started(own)
     }
 }

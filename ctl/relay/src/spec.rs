@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What an agent tells a deputy or a proxy at its start.
+//! Describes the channels of a relay, and where its home node is.
 
-use crate::channel::Flow;
-use crate::stream::Backlog;
 use pmig_proto::MigrationId;
 use pmig_sys::terminal::Termios;
 use pmig_sys::terminal::Window;
@@ -135,51 +133,6 @@ impl Forwarded {
     }
 }
 
-/// The first message in a mailbox.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Setup {
-    /// It comes with a file descriptor for each channel, except for the terminal of [`DeputySetup::opens_tty`].
-    Deputy(DeputySetup),
-    /// It comes with the scratch network namespace if [`ProxySetup::has_network`]; then for each channel with the proxy's
-    /// end, except for a listener, and with the process's end if it [is on demand](ChannelSpec::is_on_demand).
-    Proxy(Box<ProxySetup>),
-    /// One end of homefs.
-    Files(crate::files::FilesSetup),
-    /// Only show that the program starts.
-    Trial,
-    /// A deputy again, after its process has failed to take its place.
-    Resumed(Box<crate::homecoming::DeputyState>),
-    /// [`Setup::Deputy`] for a process whose controlling terminal has moved with it. The pty that is left hangs up.
-    DeputyOfOwnTerminal(DeputySetup),
-    /// The leader of a logind session. It comes with the session's FIFO.
-    Session {
-        /// The user.
-        uid: u32,
-    },
-    /// A [forwarder](crate::forwarder).
-    Forwarder {
-        /// Whether it is on the old host.
-        is_home: bool,
-    },
-}
-
-/// What a deputy needs to know.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeputySetup {
-    /// The process's `comm`.
-    pub name: Vec<u8>,
-    /// Its channels.
-    pub channels: Vec<ChannelSpec>,
-    /// The controlling terminal, if the deputy has to open it as `/dev/tty`.
-    pub opens_tty: Option<ChannelId>,
-    /// Whether the foreground process group was another one of the migrated processes, and has to be replaced.
-    pub takes_foreground: bool,
-    /// The signal by which the process was stopped, or 0.
-    pub stop: i32,
-    /// The set of signals that were pending, and have moved with the process.
-    pub pending: u64,
-}
-
 /// Where a proxy's agent finds the deputy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
@@ -191,51 +144,4 @@ pub struct Origin {
     pub migration: MigrationId,
     /// The number of migrations since then. The home node refuses the proxies of earlier ones.
     pub epoch: u32,
-}
-
-/// The state of a proxy that moves on with its process.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RelayState {
-    /// The home node; `None` while that is still the source.
-    pub origin: Option<Origin>,
-    /// The channels.
-    pub channels: Vec<(ChannelSpec, Flow)>,
-    /// The messages that the deputy may not have yet.
-    pub backlog: Backlog,
-    /// How many `SIGCONT`s have come from the deputy.
-    pub continues: u64,
-    /// Whether the process has ended, and only descendants of it are left.
-    pub has_exited: bool,
-    /// Whether the job is in the background of its terminal.
-    pub is_background: bool,
-    /// Whether the home node is expected to go away. Terminal output then never waits for it.
-    pub is_drained: bool,
-    /// Whether the ties are severed, and only terminals are left.
-    pub is_severed: bool,
-    /// The last output of a terminal that nobody has seen.
-    pub scrollback: Vec<u8>,
-}
-
-/// The processes below a proxy, by their IDs in its PID namespace.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Job {
-    /// The process that the deputy stands in for.
-    pub pid: u32,
-    /// Its process group.
-    pub group: u32,
-    /// The process group that has the terminal while the job is in the foreground.
-    pub foreground: u32,
-}
-
-/// What a proxy needs to know.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ProxySetup {
-    /// Its processes.
-    pub job: Job,
-    /// Its state.
-    pub state: RelayState,
-    /// For each channel, the inode number of the process's end, or the device number of a terminal.
-    pub identities: Vec<u64>,
-    /// Whether there is a scratch network namespace.
-    pub has_network: bool,
 }

@@ -2,17 +2,17 @@
 //! Both ends of a relay in one thread, with a link that the tests cut.
 
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channels::Channels;
+use crate::flow::Flow;
 use crate::frame::Frame;
 use crate::frame::Notice;
 use crate::homecoming::in_transit;
-use crate::homecoming::DeputyState;
 use crate::message::Message;
+use crate::setup::DeputyState;
+use crate::setup::RelayState;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
-use crate::spec::RelayState;
 use crate::stream::Incoming;
 use crate::stream::Stream;
 use nix::sys::socket;

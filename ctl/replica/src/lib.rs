@@ -68,20 +68,26 @@
 //!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.
 #![forbid(unsafe_code)]
 
-mod attributes;
-mod control;
+// Each paragraph is a floor, which imports only from those before it.
 mod digest;
 mod error;
-mod inode;
-mod range_set;
-mod receiver;
 mod report;
-mod sender;
-#[cfg(test)]
-mod tests;
+
+mod control;
+mod range_set;
+mod wire;
+
+mod inode;
+
+mod attributes;
 mod tracking;
 mod tree_digest;
-mod wire;
+
+mod receiver;
+mod sender;
+
+#[cfg(test)]
+mod tests;
 
 pub use attributes::copy_attributes;
 pub use control::Control;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Compose projects of root's Docker and podman, which exist only as labels.
 
-use crate::container::attach::DEPUTY_MARK;
+use crate::container::foreground::DEPUTY_MARK;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::docker::shim;
+use crate::engines::Dispatch;
 use crate::podman::rootless;
 use pmig_core::obstacle::source::CONTAINER_KIND;
 use pmig_core::obstacle::source::CONTAINER_STAYS;

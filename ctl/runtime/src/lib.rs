@@ -2,13 +2,25 @@
 //! The programs that supervise processes. Each is an adapter of [`runtime::Runtime`].
 #![forbid(unsafe_code)]
 
-pub mod bwrap;
-pub mod compose;
+// Each paragraph is a floor, which imports only from those before it.
 pub mod container;
+pub mod systemd;
+
+pub mod bwrap;
 pub mod docker;
-mod incus;
 pub mod lxc;
 pub mod podman;
-pub mod runtime;
-pub mod systemd;
+
+mod incus;
+
+mod engines;
+
+pub mod compose;
+pub mod created;
 pub mod targets;
+
+pub mod runtime;
+
+pub mod lifecycle;
+
+pub mod adapters;

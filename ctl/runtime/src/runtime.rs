@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The interface between a migration and the programs that supervise its processes.
 
-use crate::container::adapter::Containers;
-use crate::container::created::CreatedContainer;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
+use crate::container::log_stream::LogSender;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
-use crate::container::workspace;
-use crate::docker::log_stream::LogSender;
-use crate::systemd::adapter::Systemd;
+use crate::created::CreatedContainer;
+use crate::engines::Dispatch;
 use crate::systemd::adapter::UnitChanges;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
@@ -19,13 +17,9 @@ use pmig_proto::Failure;
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// All adapters. Each ignores the processes that it does not supervise.
-pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Containers];
 
 /// A program that supervises processes.
 pub trait Runtime: Sync {
@@ -70,31 +64,6 @@ pub trait Runtime: Sync {
 
     /// Removes what a dead agent has left. `logs` are its undo logs, each with whether its processes are still parked.
     fn recover(&self, _logs: &[(Entries, bool)]) {}
-}
-
-/// Undoes what a dead agent had done before it had an undo log, below `directory`, the parent of each [`Job::directory`].
-/// This must precede the replay of its `logs`, which alone tell that a container has been handed over.
-pub fn clean_up(logs: &[Entries], directory: &Path) {
-    let claimed: Vec<String> = logs.iter().filter_map(Entries::container_id).collect();
-    workspace::clean_up(directory, &claimed);
-}
-
-/// Has all adapters [recover](Runtime::recover).
-pub fn recover(logs: &[(Entries, bool)]) {
-    RUNTIMES.iter().for_each(|runtime| runtime.recover(logs));
-}
-
-/// Returns the host ports that containers other than `id` publish.
-pub fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
-    let all: io::Result<Vec<_>> = RUNTIMES.iter().map(|one| one.published_ports(id)).collect();
-    Ok(all?.concat())
-}
-
-/// Tells all adapters of `event`.
-pub fn notify(event: Event, entries: &mut Entries) {
-    RUNTIMES
-        .iter()
-        .for_each(|runtime| runtime.notify(event, entries));
 }
 
 /// What the adapters have found in a survey.

@@ -4,6 +4,7 @@
 use crate::bwrap;
 use crate::container::account::Account;
 use crate::container::image::EngineKind;
+use crate::engines::Dispatch;
 use crate::podman::cli::Podman;
 use crate::podman::rootless;
 use crate::podman::unit;

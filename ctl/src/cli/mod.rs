@@ -51,7 +51,7 @@ use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
-use pmig_runtime::container::attach;
+use pmig_runtime::container::foreground;
 use pmig_runtime::container::wrapper;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use std::ffi::OsString;
@@ -353,7 +353,7 @@ pub enum Command {
         words: Vec<OsString>,
     },
     /// Keep the client of a container attached
-    #[command(hide = true, name = attach::VERB)]
+    #[command(hide = true, name = foreground::VERB)]
     ContainerAttach {
         /// The host that it has left for [default: it has come here]
         #[arg(long, value_name = "HOST")]

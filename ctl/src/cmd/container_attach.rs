@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::container::attach`].
+//! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::lifecycle::attach`].
 
 use super::context::Context;
 use nix::sys::signal::kill;
@@ -12,8 +12,9 @@ use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::Target;
-use pmig_runtime::container::attach;
-use pmig_runtime::container::attach::Attachment;
+use pmig_runtime::container::foreground;
+use pmig_runtime::lifecycle::attach;
+use pmig_runtime::lifecycle::attach::Attachment;
 use pmig_sys::net::rights;
 use pmig_sys::spawn_stopped::spawn_stopped;
 use pmig_sys::terminal;
@@ -81,7 +82,7 @@ fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<bool
     client
         .args(["-c", script])
         .arg(program)
-        .args([attach::VERB, id]);
+        .args([foreground::VERB, id]);
     client.stdin(input).stdout(output).stderr(errors);
     let (pid, signals) = (spawn_stopped(client, SigSet::empty())?, init.try_clone()?);
     let request = MigrateRequest {

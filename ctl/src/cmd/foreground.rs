@@ -8,7 +8,7 @@ use nix::fcntl::FdFlag;
 use nix::sys::stat::fstat;
 use nix::unistd::getpgrp;
 use pmig_relay::mailbox;
-use pmig_relay::spec::Setup;
+use pmig_relay::setup::Setup;
 use pmig_state::resources::ties::checkpoint::CallerFile;
 use pmig_state::resources::ties::checkpoint::CallerFiles;
 use pmig_state::resources::ties::checkpoint::CallerSetup;

@@ -159,7 +159,7 @@ pub fn main() -> ExitCode {
             runtime::run(&runtime, &socket, &words),
         ),
         Command::ContainerAttach { on, id } => (
-            pmig_runtime::container::attach::VERB,
+            pmig_runtime::container::foreground::VERB,
             container_attach::run(&context, on.as_deref(), &id),
         ),
         Command::CheckLogin { user, remote_host } => (

@@ -3,7 +3,7 @@
 //! explains vessels, the stub and the restore helper.
 #![forbid(unsafe_code)]
 
-// The floors, from the bottom. A module imports only from the paragraphs above its own, which `floors` tests.
+// Each paragraph is a floor, which imports only from those before it.
 pub mod error;
 mod parallel;
 pub mod user;
@@ -12,6 +12,7 @@ pub mod image;
 
 mod arch;
 pub mod page_scan;
+mod sysctls;
 
 pub mod compat;
 
@@ -27,6 +28,7 @@ pub mod resources;
 
 pub mod checkpoint;
 pub mod memory;
+pub mod prepared_namespaces;
 pub mod registry;
 
 pub mod codec;

@@ -15,7 +15,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::printable;
 use pmig_proto::Role;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::manager::Manager;
 use serde::Deserialize;

@@ -15,26 +15,36 @@
 //! Whatever is not in place, be it staged, displaced or left behind, is an entry of the set-aside store.
 #![forbid(unsafe_code)]
 
-mod admission;
-mod arrival;
-mod baseline;
-mod conflict;
-mod departure;
+// Each paragraph is a floor, which imports only from those before it.
 mod disk;
-mod logs;
+
 mod mount_point;
+
 mod placement;
-mod reclaim;
+
 mod records;
+
+mod baseline;
 mod retention;
 mod service_addresses;
-mod settle;
-mod suspension;
-#[cfg(test)]
-mod tests;
 mod units;
 mod usage;
 mod visit;
+
+mod admission;
+mod conflict;
+mod logs;
+mod reclaim;
+
+mod settle;
+
+mod arrival;
+mod departure;
+
+mod suspension;
+
+#[cfg(test)]
+mod tests;
 
 pub use arrival::ArrivalGuard;
 pub use conflict::Conflict;

@@ -13,7 +13,7 @@ use crate::usage;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::Workload;
 use pmig_proto::Role;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use std::io;

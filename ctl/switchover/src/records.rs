@@ -14,7 +14,7 @@ use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::Schema;
-use pmig_runtime::container::ownership::LeavingContainer;
+use pmig_runtime::lifecycle::ownership::LeavingContainer;
 use pmig_runtime::systemd::fence::FENCES;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;

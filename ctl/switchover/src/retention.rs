@@ -10,7 +10,7 @@ use crate::records::Workloads;
 use pmig_host::set_aside::now;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::Treatment;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;

@@ -6,7 +6,7 @@ use crate::records::Workloads;
 use pmig_host::addresses;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_host::workload::Workload;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::FENCES;
 use pmig_sys::kernel::netlink::Netlink;

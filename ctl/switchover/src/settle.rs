@@ -22,7 +22,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;

@@ -10,7 +10,7 @@ use pmig_host::view;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::Role;
-use pmig_runtime::container::ownership;
+use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use std::fs::File;
 use std::io;

@@ -4,35 +4,17 @@
 //! Each function is safe to call: it takes borrowed descriptors and slices, and returns [`std::io::Result`].
 #![allow(unsafe_code)]
 
+// Each paragraph is a floor, which imports only from those before it.
 pub mod atomic_file;
-pub mod bpf;
-pub mod command;
-pub mod credentials;
-pub mod exit_watch;
 pub mod file;
 pub mod file_changes;
-pub mod gone;
 pub mod id_map;
-pub mod id_ranges;
-pub mod job;
-pub mod kernel;
 pub mod landlock;
-pub mod lease_set;
 pub mod memory;
-pub mod mount;
-pub mod mqueue;
 pub mod namespace;
 pub mod net;
-pub mod pagemap;
 pub mod pam;
 pub mod park;
-pub mod process;
-pub mod procfs;
-pub mod rtnetlink;
-pub mod seccomp;
-pub mod selinux;
-pub mod setns;
-pub mod spawn_stopped;
 pub mod sync;
 pub mod sysv;
 pub mod terminal;
@@ -40,6 +22,31 @@ pub mod tracker;
 pub mod tun;
 pub mod userfaultfd;
 pub mod xattr;
+
+// These import each other.
+pub mod gone;
+pub mod process;
+pub mod procfs;
+
+pub mod bpf;
+pub mod exit_watch;
+pub mod job;
+pub mod kernel;
+pub mod mqueue;
+pub mod pagemap;
+pub mod rtnetlink;
+pub mod selinux;
+pub mod setns;
+pub mod spawn_stopped;
+
+pub mod command;
+pub mod lease_set;
+pub mod mount;
+pub mod seccomp;
+
+// These import each other.
+pub mod credentials;
+pub mod id_ranges;
 
 use std::io;
 

@@ -60,7 +60,7 @@ use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_relay::program::FUSE_SUBTYPE;
-use pmig_runtime::container::supervisor;
+use pmig_runtime::lifecycle::supervisor;
 use pmig_state::admission::detached_helpers;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::unrestorable;

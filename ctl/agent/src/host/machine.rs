@@ -14,8 +14,8 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
+use pmig_runtime::adapters;
 use pmig_runtime::container::failures;
-use pmig_runtime::runtime;
 use pmig_runtime::runtime::Job;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
@@ -112,7 +112,7 @@ impl HostMachine {
         let all = all.map_err(&failed)?;
         let entries: Vec<_> = all.iter().map(|(_, log)| log.runtime_entries()).collect();
         self.work_root()
-            .inspect(|root| runtime::clean_up(&entries, root));
+            .inspect(|root| adapters::clean_up(&entries, root));
         for (migration, mut undo_log) in all {
             let is_alive = |one: &SessionInfo| {
                 one.migration == migration && one.state == SessionState::Committed
@@ -137,7 +137,7 @@ impl HostMachine {
             self.transition(migration, Role::Destination)
                 .report(0, &take_failures(&mut undo_log));
         }
-        runtime::recover(&logs);
+        adapters::recover(&logs);
         Ok(())
     }
 

@@ -17,9 +17,9 @@ use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
-use pmig_runtime::container::ownership;
-use pmig_runtime::container::supervisor::LateClients;
-use pmig_runtime::runtime;
+use pmig_runtime::adapters;
+use pmig_runtime::lifecycle::ownership;
+use pmig_runtime::lifecycle::supervisor::LateClients;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_runtime::systemd::departure;
@@ -147,7 +147,7 @@ impl HostParked {
         }
         let activated = self.ties.before_thaw();
         activated.map_err(pmig_proto::system_error("the record of the relay"))?;
-        runtime::notify(Event::Preparing, &mut self.supervisor);
+        adapters::notify(Event::Preparing, &mut self.supervisor);
         Ok(())
     }
 
@@ -208,7 +208,7 @@ impl HostParked {
             Err(error) => {
                 tracing::error!(%error, "the client of a container cannot stay attached");
                 self.supervisor.attached_to = None;
-                runtime::notify(Event::Killing, &mut self.supervisor);
+                adapters::notify(Event::Killing, &mut self.supervisor);
                 return Ok(false);
             }
         };
@@ -228,7 +228,7 @@ impl Parked for HostParked {
     }
 
     fn confirm(&mut self) {
-        runtime::notify(Event::Committed, &mut self.supervisor);
+        adapters::notify(Event::Committed, &mut self.supervisor);
     }
 
     fn prepare_thaw(&mut self) -> Result<(), Failure> {
@@ -252,7 +252,7 @@ impl Parked for HostParked {
         if !self.is_prepared {
             self.put_in_place()?;
         }
-        runtime::notify(Event::Thawing, &mut self.supervisor);
+        adapters::notify(Event::Thawing, &mut self.supervisor);
         // The source still has its copy. There, they must run in any case.
         match std::mem::take(&mut self.supervisor.failures).join("; ") {
             none if none.is_empty() => {}
@@ -276,7 +276,7 @@ impl Parked for HostParked {
         self.undo_log.settle();
         self.ties
             .report(self.pid, &take_failures(&mut self.undo_log));
-        runtime::notify(Event::Thawed, &mut self.supervisor);
+        adapters::notify(Event::Thawed, &mut self.supervisor);
         Ok(thawed_at)
     }
 
@@ -295,7 +295,7 @@ impl Parked for HostParked {
         }
         let removal = self.machine.begin_removal(&self.supervisor)?;
         let cut_off = self.late_clients.as_ref().and_then(LateClients::note);
-        runtime::notify(Event::Killing, &mut self.supervisor);
+        adapters::notify(Event::Killing, &mut self.supervisor);
         if self.arrives && self.supervisor.departs.is_some() {
             // Their service no longer awaits them, and ends like one that has left.
             self.undo_log.set_runtime_entries(self.supervisor.clone());
@@ -344,7 +344,7 @@ impl Parked for HostParked {
                 departure::wait_until_stopped(&name);
                 self.switch_over(false)
             });
-        runtime::notify(Event::Killed, &mut self.supervisor);
+        adapters::notify(Event::Killed, &mut self.supervisor);
         self.supervisor
             .failures
             .extend(cut_off.iter().map(|note| note.message.clone()));

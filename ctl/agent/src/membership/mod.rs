@@ -17,12 +17,12 @@ use pmig_host::process::cgroup_of;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::Target;
+use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::compose;
-use pmig_runtime::container;
 use pmig_runtime::container::image::Container;
+use pmig_runtime::lifecycle;
 use pmig_runtime::podman::pod;
 use pmig_runtime::runtime::Supervised;
-use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::service;
@@ -105,7 +105,7 @@ impl Search {
                 if image.engine.user().is_none() && !cgroup.ends_with(".service") =>
             {
                 (
-                    container::data::workload_name(image),
+                    lifecycle::data::workload_name(image),
                     Target::Process(pids[0]),
                     if image.siblings.is_empty() {
                         Vec::new()
@@ -287,7 +287,7 @@ fn data_links(
     overrides.skips_digests = true;
     let pids = process_tree::below(&targets::roots(target)?)?;
     let discovery = match container
-        .map(|container| container::data::candidates(container, *pid, true))
+        .map(|container| lifecycle::data::candidates(container, *pid, true))
         .transpose()?
     {
         None => pmig_discovery::of_service(name, &pids, &overrides)?,

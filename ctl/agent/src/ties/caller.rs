@@ -8,6 +8,7 @@ use crate::ties::table::TieTable;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::ties::notes;
@@ -62,7 +63,7 @@ impl CallerDeputy {
             &[program::open()?, own.as_fd(), theirs.as_fd()],
         )?;
         drop(theirs);
-        mailbox::wait(&[own.as_fd()], START_LIMIT)?;
+        poll::wait(&[own.as_fd()], START_LIMIT)?;
         if mailbox::next_sign(own.as_fd()) != Some(mailbox::STARTED) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -3,6 +3,7 @@
 //!
 //! A thread of its own copies what arrives. The owner's thread copies what leaves, and sees it first.
 
+use pmig_relay::poll;
 use std::io;
 use std::io::BufReader;
 use std::io::Read;
@@ -159,10 +160,10 @@ impl Carrier {
             self.send(&[Frame::ping()]);
         }
         if self.is_local_closed {
-            mailbox::wait(&[other], limit)?;
+            poll::wait(&[other], limit)?;
             return Ok(Vec::new());
         }
-        if !mailbox::wait(&[self.local.as_fd(), other], limit)? {
+        if !poll::wait(&[self.local.as_fd(), other], limit)? {
             return Ok(Vec::new());
         }
         // A peer that closes with input unread causes `ECONNRESET`.

@@ -19,6 +19,7 @@ use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::mailbox::Signs;
+use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_runtime::systemd::manager;
 use pmig_sys::exit_watch::ExitWatch;
@@ -246,7 +247,7 @@ fn order_to_sever(pid: u32, pidfd: BorrowedFd<'_>, mailbox: BorrowedFd<'_>) -> i
     let deadline = Instant::now() + SEVER_LIMIT;
     while Instant::now() < deadline {
         wake(pidfd);
-        if mailbox::wait(&[receipt.as_fd(), pidfd], INTERVAL)?
+        if poll::wait(&[receipt.as_fd(), pidfd], INTERVAL)?
             || process::pidfd_wait(pidfd, Duration::ZERO)
         {
             return Ok(());
@@ -295,7 +296,7 @@ impl Deputy<'_> {
         };
         let deadline = Instant::now() + FLUSH_LIMIT;
         let is_flushed = |pidfd: &ExitWatch| {
-            mailbox::wait(&[answer.as_fd()], PAUSE).unwrap_or(true)
+            poll::wait(&[answer.as_fd()], PAUSE).unwrap_or(true)
                 || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO)
         };
         while !is_flushed(&self.pidfd) && Instant::now() < deadline {

@@ -4,6 +4,7 @@
 
 use crate::process::Process;
 use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
@@ -48,7 +49,7 @@ pub(super) fn of(relay: &Process) -> io::Result<Liveness> {
     };
     let mailbox = mailbox::of(relay.pid);
     // Afterwards, because the PID may have been another process's.
-    if mailbox::wait(&[pidfd.as_fd()], Duration::ZERO)? {
+    if poll::wait(&[pidfd.as_fd()], Duration::ZERO)? {
         return Ok(Liveness::Ended(pidfd.status()?));
     }
     Ok(Liveness::Alive {

@@ -9,6 +9,7 @@ use crate::ties::tmp_archive;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::poll;
 use pmig_runtime::systemd::accounting::Accounting;
 use pmig_runtime::systemd::manager;
 use pmig_state::resources::homefs::export;
@@ -67,7 +68,7 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     let (own, theirs) = mailbox::pair()?;
     mailbox::send(server, &Order::Suspend, &[theirs.as_fd()])?;
     drop(theirs);
-    if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
+    if !poll::wait(&[own.as_fd()], ANSWER_LIMIT)? {
         return Err(io::ErrorKind::TimedOut.into());
     }
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;

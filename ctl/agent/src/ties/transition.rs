@@ -32,6 +32,7 @@ use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::mailbox::Signs;
+use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_relay::spec::Origin;
 use pmig_state::engine::proxy::StartedProxy;
@@ -391,7 +392,7 @@ impl Transition {
             return Ok(None);
         };
         // After the limit it is slow or stopped, and its thread waits for it.
-        let _ = liveness::insist(|| mailbox::wait(&[own.as_fd(), pidfd.as_fd()], START_LIMIT));
+        let _ = liveness::insist(|| poll::wait(&[own.as_fd(), pidfd.as_fd()], START_LIMIT));
         let mut signs = Signs::default();
         signs.read(own.as_fd());
         if let Some(cause) = &signs.failure {

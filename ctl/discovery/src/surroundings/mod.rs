@@ -15,15 +15,14 @@ mod texts;
 
 use crate::declarations;
 use crate::firewall::Firewall;
+use crate::host::on_host;
 use crate::host::Host;
-use crate::on_host;
 use crate::service::Catalog;
 use crate::service::Findings;
 use crate::service::Service;
 use crate::surroundings::peers::Sockets;
 use crate::surroundings::peers::Wanted;
 use crate::surroundings::texts::Texts;
-use crate::Discovery;
 use nix::unistd::gethostname;
 use pmig_core::obstacle::surroundings::FIREWALL_DIFFERS;
 use pmig_core::obstacle::surroundings::LOCAL_CLIENTS;
@@ -33,7 +32,6 @@ use pmig_host::surroundings::Account;
 use pmig_host::surroundings::Dependent;
 use pmig_host::surroundings::Endpoint;
 use pmig_host::surroundings::FilteredPort;
-use pmig_host::surroundings::Server;
 use pmig_host::surroundings::Software;
 use pmig_host::surroundings::Surroundings;
 use pmig_host::workload::Workload;
@@ -85,14 +83,14 @@ fn record<'a>(workloads: &'a [Workload], workload: &Workload) -> Option<&'a Work
     all.find(|other| other.name == workload.name && other.lineage == workload.lineage)
 }
 
-/// Adds its surroundings to the workload of `discovery`, which has its lineage. `published` are the ports of a container.
+/// Adds its surroundings to `workload`, which has its lineage. `published` are the ports of a container.
 pub fn describe(
-    discovery: &mut Discovery,
+    workload: &mut Workload,
+    references: References,
     pids: &[u32],
     published: &[SocketAddr],
     inhabitants: &Inhabitants,
 ) -> io::Result<()> {
-    let (workload, references) = (&discovery.workload, discovery.references.clone());
     let surroundings = on_host(|host| {
         let (sockets, firewall) = (Sockets::read(host)?, Firewall::load()?);
         let own = sockets.of(pids)?;
@@ -130,7 +128,7 @@ pub fn describe(
             neighbours,
         })
     })?;
-    discovery.workload.surroundings = Some(Box::new(surroundings));
+    workload.surroundings = Some(Box::new(surroundings));
     Ok(())
 }
 
@@ -141,22 +139,6 @@ fn home(workload: &Workload, inhabitants: &Inhabitants) -> io::Result<String> {
     match arrived.and_then(|arrived| arrived.surroundings.as_ref()) {
         Some(earlier) => Ok(earlier.home.clone()),
         None => Ok(gethostname()?.to_string_lossy().into_owned()),
-    }
-}
-
-/// Names the members of a group as the servers of their endpoints. The socket of a published port is held by the engine.
-pub fn join(members: &mut [Option<Discovery>]) {
-    let mut servers = Vec::new();
-    for Discovery { workload, .. } in members.iter().flatten() {
-        let listeners = workload.surroundings.iter().flat_map(|own| &own.listeners);
-        servers.extend(listeners.map(|endpoint| (endpoint.clone(), workload.name.clone())));
-    }
-    let all = members.iter_mut().flatten();
-    let all = all.filter_map(|member| member.workload.surroundings.as_mut());
-    for peer in all.flat_map(|own| &mut own.peers) {
-        if let Some((_, name)) = servers.iter().find(|(own, _)| *own == peer.endpoint) {
-            peer.server.get_or_insert_with(Server::default).name = name.clone();
-        }
     }
 }
 

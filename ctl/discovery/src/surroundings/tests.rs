@@ -7,6 +7,7 @@ use crate::processes::Process;
 use crate::tests::web_server;
 use crate::tests::Fixture;
 use pmig_host::surroundings::Peer;
+use pmig_host::surroundings::Server;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Member;
 use pmig_runtime::systemd::manager::Properties;

@@ -6,93 +6,23 @@ use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
 use crate::client::notifier::Stale;
-use crate::client::Answered;
-use crate::client::Client;
-use crate::protocol::Attributes;
+use crate::client::state::Answered;
+use crate::client::state::Client;
 use crate::protocol::Change;
 use crate::protocol::Context;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Status;
-use crate::protocol::Time;
 use crate::protocol::CACHE_TIME;
 use std::time::Duration;
 use std::time::Instant;
 
-/// A task may have used a dentry this long before its request arrives.
-const WALK_TIME: Duration = Duration::from_secs(2);
 /// For how long the client repeats attributes before the freeze.
 const REPEAT_TIME: Duration = Duration::from_secs(1);
 /// After so many lookups in a directory that was listed, its other files are prefetched.
 const PREFETCH_AFTER: u8 = 2;
 /// With more nodes than this, idle files give their numbers back.
 const MANY_NODES: usize = 1 << 16;
-
-/// The size, mtime and ctime.
-pub(super) type Stamp = (u64, Time, Time);
-
-pub(super) fn stamp(own: &Attributes) -> Stamp {
-    (own.size, own.times[1], own.times[2])
-}
-
-/// What is cached of a node.
-#[derive(Debug, Default)]
-pub(super) struct Cached {
-    /// Until when the kernel may use its dentry, and its attributes, without asking.
-    entry_until: Option<Instant>,
-    attributes_until: Option<Instant>,
-    /// When those attributes were asked for.
-    asked_at: Option<Instant>,
-    /// Whether they have changed since.
-    is_stale: bool,
-    /// Whether its next lookup needs no request.
-    is_prefetched: bool,
-    /// For a directory that was listed: the lookups since.
-    lookups: Option<u8>,
-    /// The version of the file that the page cache has.
-    pub(super) pages: Option<Stamp>,
-    /// The version whose attributes the kernel was last given.
-    pub(super) given: Option<Stamp>,
-    /// The kernel's `i_size`.
-    pub(super) size: u64,
-    /// The data that has come with an open, until the kernel has read it.
-    pub(super) content: Option<Vec<u8>>,
-    /// See [`Status::is_exclusive`].
-    pub(super) is_exclusive: bool,
-    /// How many requests to write it are not answered yet.
-    pub(super) writes: u32,
-}
-
-fn left(until: Option<Instant>) -> Duration {
-    until.map_or(Duration::ZERO, |end| {
-        end.saturating_duration_since(Instant::now())
-    })
-}
-
-impl Cached {
-    /// Returns whether a request may have come through a dentry that the server was not asked about.
-    pub(super) fn may_have_dentry(&self) -> bool {
-        !left(self.entry_until.map(|end| end + WALK_TIME)).is_zero()
-    }
-
-    pub(super) fn entry_time(&self) -> Duration {
-        left(self.entry_until)
-    }
-
-    pub(super) fn attributes_time(&self) -> Duration {
-        left(self.attributes_until.filter(|_| !self.is_stale))
-    }
-
-    /// Notes that the kernel gets these attributes.
-    pub(super) fn give(&mut self, own: &Attributes) {
-        (self.given, self.size) = (Some(stamp(own)), own.size);
-    }
-
-    /// Notes that the file has changed, or is about to.
-    pub(super) fn outdate(&mut self) {
-        (self.is_stale, self.is_prefetched, self.content) = (true, false, None);
-    }
-}
 
 impl Client {
     /// Returns until when an answer may be cached. None from before the freeze is: the processes would not see their last

@@ -7,8 +7,8 @@
 
 use crate::client::nodes::Side;
 use crate::client::permissions::ACCESS_ACL;
-use crate::client::Answered;
-use crate::client::Client;
+use crate::client::state::Answered;
+use crate::client::state::Client;
 use crate::protocol::failed;
 use crate::protocol::Answer;
 use crate::protocol::Context;

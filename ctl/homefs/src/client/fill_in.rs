@@ -14,28 +14,30 @@ use crate::client::calls::data;
 use crate::client::calls::sequel;
 use crate::client::calls::FOREVER;
 use crate::client::calls::GENERATION;
-use crate::client::notifier::Notifier;
 use crate::client::notifier::Stale;
 use crate::client::permissions::acl_of;
 use crate::client::permissions::ACCESS_ACL;
-use crate::client::queue::Sender;
 use crate::client::replies::attributes;
 use crate::client::replies::errno;
 use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
 use crate::client::replies::reply_xattr;
-use crate::client::Answered;
-use crate::client::Client;
-use crate::client::Sequel;
+use crate::client::state::Answered;
+use crate::client::state::Client;
+use crate::client::state::FillIn;
+use crate::client::state::Listing;
+use crate::client::state::Node;
+use crate::client::state::Notifier;
+use crate::client::state::Sender;
+use crate::client::state::Sequel;
 use crate::credentials;
+use crate::paths;
 use crate::protocol::Attributes;
 use crate::protocol::Context;
-use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request as Call;
 use crate::protocol::Target;
 use crate::protocol::OPEN_FOR_EXEC;
-use crate::store::paths;
 use fuser::Config;
 use fuser::Errno;
 use fuser::FileAttr;
@@ -82,37 +84,8 @@ const LISTED_AHEAD: [&str; 8] = [
 /// The file types that it shows. A device could be taken for a whiteout.
 const KINDS: [u8; 4] = [libc::DT_DIR, libc::DT_LNK, libc::DT_REG, libc::DT_UNKNOWN];
 
-/// The entries of a directory at home.
-#[derive(Debug, Default)]
-struct Listing {
-    /// Each name with its inode number and `d_type`, in the home node's order. overlayfs lists its lowest layer first, so a
-    /// process that migrates in the middle of a listing can go on with it.
-    entries: Vec<(Vec<u8>, u64, u8)>,
-    names: HashSet<Vec<u8>>,
-}
-
 /// What is done with a listing, or with the error number instead.
 type WithListing = Box<dyn FnOnce(&mut Client, Result<Arc<Listing>, i32>) + Send>;
-
-#[derive(Debug)]
-struct Node {
-    /// Relative to the root directory.
-    path: Vec<u8>,
-    attributes: Attributes,
-    /// While it is open, each further open gets that version: they share the page cache.
-    handles: Vec<Handle>,
-}
-
-/// Nodes are never forgotten. There are no more than both hosts have files in those directories.
-pub(super) struct FillIn {
-    notifier: Notifier,
-    /// By node ID, which starts at 1.
-    nodes: Vec<Node>,
-    by_path: HashMap<Vec<u8>, u64>,
-    listings: HashMap<Vec<u8>, Arc<Listing>>,
-    /// The directories that the user may not read. Their listings are empty, but he may be allowed to search them.
-    unreadable: HashSet<Vec<u8>>,
-}
 
 fn place(path: &[u8]) -> Place {
     Place {

@@ -3,22 +3,21 @@
 //!
 //! Each grant begins a new term for all leases. The server recalls them when they are no longer used.
 
-use crate::client::cache::stamp;
+use crate::client::cached::stamp;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
-use crate::client::opens::OpenFile;
+use crate::client::state::Client;
+use crate::client::state::Lease;
+use crate::client::state::OpenFile;
 use crate::client::Caller;
-use crate::client::Client;
 use crate::protocol::Dentry;
 use crate::protocol::Epoch;
 use crate::protocol::Handle;
-use crate::protocol::NodeNumber;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::CACHE_TIME;
 use nix::time::ClockId;
 use pmig_sys::lease_set::LeaseSet;
-use std::collections::HashMap;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -26,24 +25,6 @@ use std::time::Instant;
 const MAX_CLOSED: usize = 2048;
 /// Allows for clocks that run at different rates.
 const MARGIN: Duration = Duration::from_millis(100);
-
-/// The open that the server has checked.
-#[derive(Debug)]
-struct Lease {
-    number: NodeNumber,
-    flags: i32,
-    dentries: Vec<Dentry>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Leases {
-    epoch: Epoch,
-    /// In [`boottime`].
-    until: Option<Duration>,
-    granted: HashMap<Handle, Lease>,
-    /// Those among them that the processes have closed, and when.
-    closed: HashMap<NodeNumber, (Handle, OpenFile, Instant)>,
-}
 
 /// A term also ends while this host is suspended.
 fn boottime() -> Option<Duration> {

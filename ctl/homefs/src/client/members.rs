@@ -2,27 +2,24 @@
 //! Tells the server which of the restored processes are alive, and gives them the signals of their stand-ins.
 
 use crate::client::nodes::Side;
-use crate::client::queue::Sender;
-use crate::client::Client;
+use crate::client::state::Client;
+use crate::client::state::Members;
+use crate::client::state::Sender;
 use crate::protocol::Request;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::job;
 use pmig_sys::process;
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread;
 
-/// The pidfd of each process, by the PID that it knows itself by.
-pub(super) type Members = BTreeMap<u32, Arc<OwnedFd>>;
-
 fn watch(mut all: Members, client: &Sender) -> io::Result<()> {
     while !all.is_empty() {
         let mut entries: Vec<_> = all
             .values()
-            .map(|one| mailbox::entry(one.as_fd(), libc::POLLIN))
+            .map(|one| poll::entry(one.as_fd(), libc::POLLIN))
             .collect();
         job::poll(&mut entries, None)?;
         let mut entries = entries.iter();

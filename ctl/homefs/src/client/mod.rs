@@ -2,6 +2,7 @@
 //! The client: a FUSE daemon that ends with its mounts.
 
 mod cache;
+pub(crate) mod cached;
 mod callers;
 mod calls;
 mod fallback;
@@ -20,37 +21,40 @@ mod queue;
 mod read_ahead;
 mod replies;
 mod retries;
+pub(crate) mod state;
 mod writes;
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;
-use crate::client::fill_in::FillIn;
 use crate::client::intercept::Interceptor;
-use crate::client::leases::Leases;
-use crate::client::members::Members;
 use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
-use crate::client::notifier::Notifier;
-use crate::client::opens::OpenFile;
-use crate::client::pins::Renewal;
-use crate::client::read_ahead::ReadAhead;
-use crate::client::retries::Retries;
-use crate::client::writes::Writes;
+use crate::client::queue::Served;
+use crate::client::state::Answered;
+use crate::client::state::Client;
+use crate::client::state::FillIn;
+use crate::client::state::Leases;
+use crate::client::state::Members;
+use crate::client::state::Pending;
+use crate::client::state::ReadAhead;
+use crate::client::state::Renewal;
+use crate::client::state::Retries;
+use crate::client::state::Sender;
+use crate::client::state::Sequel;
+use crate::client::state::Writes;
 use crate::credentials;
-use crate::credentials::Credentials;
+use crate::paths::Roots;
 use crate::protocol;
 use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::Context;
-use crate::protocol::Handle;
 use crate::protocol::LockAction;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::NO_REPLY;
 use crate::sockets;
-use crate::store::paths::Roots;
 use crate::store::Store;
 use nix::errno::Errno;
 use nix::sys::prctl;
@@ -67,7 +71,6 @@ use pmig_relay::mailbox::Mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::message::Message;
 use pmig_relay::program::FILE_CLIENT;
-use pmig_relay::spec::Origin;
 use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
 use pmig_sys::job;
@@ -76,80 +79,11 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
 /// How much later than due the client may wake up.
 const TIMER_SLACK: Duration = Duration::from_millis(5);
-
-/// An answer, and by whom, where and when it was asked for.
-struct Answered {
-    credentials: Option<Credentials>,
-    side: Side,
-    asked_at: Instant,
-    outcome: Outcome,
-    data: Vec<u8>,
-}
-
-/// What is done with an answer.
-type Sequel = Box<dyn FnOnce(&mut Client, Answered) + Send>;
-
-struct Pending {
-    tid: u32,
-    credentials: Option<Credentials>,
-    request: Request,
-    side: Side,
-    asked_at: Instant,
-    sequel: Sequel,
-}
-
-struct Client {
-    setup: ClientSetup,
-    stream: Stream,
-    /// This host's own directories, which the mounts cover.
-    local_roots: Roots,
-    local: Store,
-    notifier: Notifier,
-    nodes: Nodes,
-    /// `None` unless it serves a view.
-    fill_in: Option<FillIn>,
-    interceptor: Option<Arc<Interceptor>>,
-    /// The processes' connections with the home node, and whether the server may lack some of their data.
-    channels: ChannelSet,
-    has_connected: bool,
-    members: Members,
-    files: HashMap<Handle, OpenFile>,
-    last_handle: Handle,
-    leases: Leases,
-    /// `None` without a view, and after a failure.
-    read_ahead: Option<ReadAhead>,
-    writes: Writes,
-    pending: BTreeMap<u64, Pending>,
-    /// The requests among them that end after [`pins::PATIENCE`].
-    impatient: Vec<u64>,
-    /// Whether one of those has ended so, and the server has been silent since.
-    is_overdue: bool,
-    renewal: Renewal,
-    /// The number of requests so far that are not the kernel's.
-    own_requests: u64,
-    retries: Retries,
-    pruned_at: Instant,
-    /// `None` while the processes are restored.
-    origin: Option<Origin>,
-    /// See [`Order::Frozen`].
-    frozen_at: Option<Instant>,
-    unlinked_at: Option<Instant>,
-    /// Whether the server has nodes, which one of 0.3.0 has not.
-    is_welcome: bool,
-    /// See [`Outcome::Impersonates`], which a server of 0.4.0 does not say.
-    impersonation: Option<bool>,
-    is_severed: bool,
-    has_locked: bool,
-    is_unmounted: bool,
-    /// When its own thread wakes up at the latest.
-    wakes_at: Option<Instant>,
-}
 
 /// Serves the FUSE connection `device`. `roots` are the directories that its mounts cover. A `view` comes with the
 /// connection of its fill-in.
@@ -268,15 +202,6 @@ impl Client {
         self.return_nodes();
         self.stream.flush();
         timeouts.into_iter().flatten().min()
-    }
-
-    /// After the work of another thread: returns whether the client's own waits for too little, or for too long.
-    fn needs_own_thread(&mut self) -> bool {
-        let due_at = self
-            .prepare_wait()
-            .map(|time| Instant::now() + time + TIMER_SLACK);
-        let is_late = due_at.is_some_and(|due| self.wakes_at.is_none_or(|at| due < at));
-        is_late || self.stream.has_output()
     }
 
     /// Returns whether the processes are gone, and the server has all that they have written.
@@ -495,7 +420,7 @@ impl Client {
         }
     }
 
-    fn obey(&mut self, mailbox: &Mailbox, sender: &queue::Sender) {
+    fn obey(&mut self, mailbox: &Mailbox, sender: &Sender) {
         let next = match mailbox.next_with_files() {
             Some((Order::Members(pids), pidfds)) => {
                 return self.adopt(pids, pidfds, sender.clone())
@@ -542,5 +467,23 @@ impl Client {
             }
             _ => {}
         }
+    }
+}
+
+impl Served for Client {
+    fn is_committed(&self) -> bool {
+        self.origin.is_some()
+    }
+
+    fn needs_own_thread(&mut self) -> bool {
+        let due_at = self
+            .prepare_wait()
+            .map(|time| Instant::now() + time + TIMER_SLACK);
+        let is_late = due_at.is_some_and(|due| self.wakes_at.is_none_or(|at| due < at));
+        is_late || self.stream.has_output()
+    }
+
+    fn report(&mut self, text: &str) {
+        self.stream.report(text);
     }
 }

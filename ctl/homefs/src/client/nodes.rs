@@ -3,7 +3,7 @@
 //!
 //! Without a number a node is reached by the path of its entries: on a server of 0.3.0, and in this host's own directories.
 
-use crate::client::cache::Cached;
+use crate::client::cached::Cached;
 use crate::client::replies::placeholder;
 use crate::protocol::Attributes;
 use crate::protocol::Handle;

@@ -7,8 +7,8 @@
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::queue::Sender;
+use crate::client::queue::Served;
 use crate::client::queue::Work;
-use crate::client::Client;
 use fuser::INodeNo;
 use pmig_sys::gone::is_shortage;
 use std::ffi::OsStr;
@@ -30,9 +30,9 @@ pub(super) enum Stale {
 }
 
 /// Its threads end only with it, so sending to them cannot fail.
-pub(super) struct Notifier {
+pub(super) struct Notifier<C> {
     entries: mpsc::Sender<Entry>,
-    inodes: mpsc::Sender<(NodeId, Stale, Option<Work>)>,
+    inodes: mpsc::Sender<(NodeId, Stale, Option<Work<C>>)>,
 }
 
 /// Sends a notification until the kernel has taken it, or has nothing that it could be about.
@@ -50,16 +50,16 @@ fn deliver(mut notify: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn report(client: &Sender, result: io::Result<()>) {
+fn report<C: Served>(client: &Sender<C>, result: io::Result<()>) {
     if let Err(error) = result {
         let text =
             format!("a change at home may not be seen: cannot invalidate the cache: {error}");
-        client.push(move |client| client.stream.report(&text));
+        client.push(move |client| client.report(&text));
     }
 }
 
-impl Notifier {
-    pub(super) fn start(kernel: fuser::Notifier, client: &Sender) -> io::Result<Self> {
+impl<C: Served> Notifier<C> {
+    pub(super) fn start(kernel: fuser::Notifier, client: &Sender<C>) -> io::Result<Self> {
         let ((entries, expired), own) = (mpsc::channel(), kernel.clone());
         let sender = client.clone();
         thread::Builder::new().spawn(move || {
@@ -70,7 +70,7 @@ impl Notifier {
             }
         })?;
         let ((inodes, all), client) = (
-            mpsc::channel::<(NodeId, Stale, Option<Work>)>(),
+            mpsc::channel::<(NodeId, Stale, Option<Work<C>>)>(),
             client.clone(),
         );
         thread::Builder::new().spawn(move || {
@@ -98,7 +98,7 @@ impl Notifier {
         &self,
         node: NodeId,
         stale: Stale,
-        then: impl FnOnce(&mut Client) + Send + 'static,
+        then: impl FnOnce(&mut C) + Send + 'static,
     ) {
         let _ = self.inodes.send((node, stale, Some(Box::new(then))));
     }

@@ -4,7 +4,7 @@
 //! A file that a process at home has open for writing does not. Each read then asks the server, and `MAP_SHARED` fails with
 //! `ENODEV`: the two hosts would not see each other's stores.
 
-use crate::client::cache::stamp;
+use crate::client::cached::stamp;
 use crate::client::calls::creator;
 use crate::client::calls::reply_times;
 use crate::client::calls::sequel;
@@ -15,10 +15,10 @@ use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
 use crate::client::notifier::Stale;
 use crate::client::replies::attributes;
-use crate::client::Answered;
+use crate::client::state::Answered;
+use crate::client::state::Client;
+use crate::client::state::OpenFile;
 use crate::client::Caller;
-use crate::client::Client;
-use crate::credentials::Credentials;
 use crate::protocol::Attributes;
 use crate::protocol::Context;
 use crate::protocol::Handle;
@@ -35,21 +35,6 @@ use fuser::ReplyEmpty;
 use fuser::ReplyOpen;
 use fuser::Request;
 use std::ffi::OsStr;
-
-#[derive(Debug)]
-pub(super) struct OpenFile {
-    pub(super) node: NodeId,
-    pub(super) side: Side,
-    pub(super) opener: Option<Credentials>,
-    /// What it was opened as, if only for reading.
-    pub(super) read_only: Option<Attributes>,
-    /// Whether it goes through the page cache.
-    pub(super) is_cached: bool,
-    pub(super) was_locked: bool,
-    /// The error of a delayed write that no `write` has returned yet, and whether there ever was one.
-    pub(super) error: Option<i32>,
-    pub(super) has_failed: bool,
-}
 
 impl Client {
     /// Returns how a node is reached. An open file may be used whatever its mode or its name has become.

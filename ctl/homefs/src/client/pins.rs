@@ -9,8 +9,8 @@ use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Pin;
 use crate::client::nodes::Side;
-use crate::client::Answered;
-use crate::client::Client;
+use crate::client::state::Answered;
+use crate::client::state::Client;
 use crate::protocol::Context;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
@@ -25,14 +25,6 @@ use std::time::Instant;
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(CACHE_TIME.as_secs() / 2);
-
-/// The renewal of the directories' attributes before the freeze.
-#[derive(Debug, Default)]
-pub(super) struct Renewal {
-    /// Those without a pending request, so that a hung mount holds up no other.
-    idle: Vec<NodeId>,
-    asked_at: Option<Instant>,
-}
 
 impl Client {
     pub(super) fn pin(&mut self, points: &[MountPoint]) {

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Shares the client between its own thread, which waits in `poll`, and the others.
 
-use crate::client::Client;
 use nix::sys::eventfd::EfdFlags;
 use nix::sys::eventfd::EventFd;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::job;
 use std::io;
 use std::os::fd::AsFd;
@@ -17,22 +16,33 @@ use std::sync::MutexGuard;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub(super) type Work = Box<dyn FnOnce(&mut Client) + Send>;
+/// What the other threads need of the client.
+pub(super) trait Served: Send + 'static {
+    /// Whether the order of the commit has been read.
+    fn is_committed(&self) -> bool;
 
-struct Shared {
+    /// After the work of another thread: returns whether the client's own waits for too little, or for too long.
+    fn needs_own_thread(&mut self) -> bool;
+
+    /// Tells the agent of a failure.
+    fn report(&mut self, text: &str);
+}
+
+pub(super) type Work<C> = Box<dyn FnOnce(&mut C) + Send>;
+
+struct Shared<C> {
     event: EventFd,
     /// Polls the mailbox, which outlives the threads.
     orders: libc::pollfd,
     queued: AtomicUsize,
-    client: OnceLock<Mutex<Client>>,
+    client: OnceLock<Mutex<C>>,
 }
 
-#[derive(Clone)]
-pub(super) struct Sender(mpsc::Sender<Work>, Arc<Shared>);
+pub(super) struct Sender<C>(mpsc::Sender<Work<C>>, Arc<Shared<C>>);
 
-pub(super) struct Queue(mpsc::Receiver<Work>, Arc<Shared>);
+pub(super) struct Queue<C>(mpsc::Receiver<Work<C>>, Arc<Shared<C>>);
 
-pub(super) fn new(orders: libc::pollfd) -> io::Result<(Sender, Queue)> {
+pub(super) fn new<C>(orders: libc::pollfd) -> io::Result<(Sender<C>, Queue<C>)> {
     let (sender, receiver) = mpsc::channel();
     let shared = Arc::new(Shared {
         event: EventFd::from_flags(EfdFlags::EFD_NONBLOCK)?,
@@ -43,9 +53,15 @@ pub(super) fn new(orders: libc::pollfd) -> io::Result<(Sender, Queue)> {
     Ok((Sender(sender, shared.clone()), Queue(receiver, shared)))
 }
 
-impl Sender {
+impl<C> Clone for Sender<C> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), self.1.clone())
+    }
+}
+
+impl<C: Served> Sender<C> {
     /// Has the client's thread do `work`.
-    pub(super) fn push(&self, work: impl FnOnce(&mut Client) + Send + 'static) {
+    pub(super) fn push(&self, work: impl FnOnce(&mut C) + Send + 'static) {
         self.1.queued.fetch_add(1, Ordering::AcqRel);
         // It fails only while the program exits.
         let _ = self.0.send(Box::new(work));
@@ -54,11 +70,11 @@ impl Sender {
 
     /// Does `work` in this thread, which saves two context switches, unless it would overtake the queue or the commit. It
     /// must not add or remove a channel, and this thread must have the user's rights.
-    pub(super) fn run(&self, work: impl FnOnce(&mut Client) + Send + 'static) {
+    pub(super) fn run(&self, work: impl FnOnce(&mut C) + Send + 'static) {
         let client = self.1.client.get().and_then(|client| client.lock().ok());
-        let is_next = |client: &MutexGuard<'_, Client>| {
+        let is_next = |client: &MutexGuard<'_, C>| {
             self.1.queued.load(Ordering::Acquire) == 0
-                && (client.origin.is_some() || !self.may_have_order())
+                && (client.is_committed() || !self.may_have_order())
         };
         let Some(mut client) = client.filter(is_next) else {
             return self.push(work);
@@ -82,17 +98,17 @@ impl Sender {
     }
 }
 
-impl Queue {
-    pub(super) fn share(&self, client: Client) -> &Mutex<Client> {
+impl<C> Queue<C> {
+    pub(super) fn share(&self, client: C) -> &Mutex<C> {
         self.1.client.get_or_init(|| Mutex::new(client))
     }
 
     pub(super) fn entry(&self) -> libc::pollfd {
-        mailbox::entry(self.1.event.as_fd(), libc::POLLIN)
+        poll::entry(self.1.event.as_fd(), libc::POLLIN)
     }
 
     /// The client must stay locked until the work is done.
-    pub(super) fn take(&self) -> Vec<Work> {
+    pub(super) fn take(&self) -> Vec<Work<C>> {
         // It fails if the last call has taken that work already.
         let _ = self.1.event.read();
         let all: Vec<_> = self.0.try_iter().collect();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Has the read-ahead of a view follow the round trip to the home node.
 
-use crate::client::Client;
+use crate::client::state::Client;
 use crate::credentials;
 use pmig_relay::program::set_read_ahead;
 use pmig_relay::program::MIN_READ_AHEAD_KIB;
@@ -11,28 +11,6 @@ use std::time::Duration;
 const MAX_KIB: u64 = 8 << 10;
 /// About 2 Gbit/s.
 const KIB_PER_MILLISECOND: u64 = 256;
-
-#[derive(Debug)]
-pub(super) struct ReadAhead {
-    device: u64,
-    kib: u64,
-    /// The least time to an answer on this link.
-    round_trip: Duration,
-}
-
-impl ReadAhead {
-    pub(super) fn new(device: u64) -> Self {
-        Self {
-            device,
-            kib: MIN_READ_AHEAD_KIB,
-            round_trip: Duration::MAX,
-        }
-    }
-
-    pub(super) fn restart(&mut self) {
-        self.round_trip = Duration::MAX;
-    }
-}
 
 fn kib_for(round_trip: Duration) -> u64 {
     let product = round_trip.as_millis().min(1000) as u64 * KIB_PER_MILLISECOND;

@@ -6,56 +6,19 @@
 
 use crate::client::callers;
 use crate::client::nodes::Entry;
-use crate::client::Client;
-use crate::client::Pending;
+use crate::client::state::Client;
+use crate::client::state::Pending;
+use crate::client::state::Retry;
+use crate::client::state::RETRY_TIME;
 use crate::protocol::Dentry;
 use crate::protocol::New;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
-use std::collections::HashMap;
-use std::time::Duration;
-use std::time::Instant;
 
-/// A call may end without a request, so it is taken to be over after this long without one.
-const RETRY_TIME: Duration = Duration::from_secs(2);
 /// Likewise after so many lookups.
 const MAX_NODES: usize = 256;
-
-/// A system call that is being repeated. The kernel would pass on a second `ESTALE`.
-#[derive(Debug)]
-struct Retry {
-    /// The nodes that have failed it or that it has just looked up, whose entries are not checked.
-    nodes: Vec<NodeNumber>,
-    answered_at: Instant,
-}
-
-/// By TID.
-#[derive(Debug, Default)]
-pub(super) struct Retries(HashMap<u32, Retry>);
-
-impl Retries {
-    fn get(&self, tid: u32) -> Option<&Retry> {
-        self.0
-            .get(&tid)
-            .filter(|retry| retry.answered_at.elapsed() < RETRY_TIME)
-    }
-
-    pub(super) fn contains(&self, tid: u32) -> bool {
-        self.get(tid).is_some()
-    }
-
-    fn note(&mut self, tid: u32, nodes: Vec<NodeNumber>) {
-        let answered_at = Instant::now();
-        self.0.insert(tid, Retry { nodes, answered_at });
-    }
-
-    pub(super) fn prune(&mut self) {
-        self.0
-            .retain(|_, retry| retry.answered_at.elapsed() < RETRY_TIME);
-    }
-}
 
 /// Returns whether a request ends a system call that has a path, and is repeated. `bind` is not.
 fn acts_by_name(request: &Request) -> bool {

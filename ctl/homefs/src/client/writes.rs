@@ -10,9 +10,10 @@ use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
 use crate::client::notifier::Stale;
 use crate::client::replies::errno;
-use crate::client::Answered;
+use crate::client::state::Answered;
+use crate::client::state::Client;
+use crate::client::state::Write;
 use crate::client::Caller;
-use crate::client::Client;
 use crate::protocol;
 use crate::protocol::Changes;
 use crate::protocol::Context;
@@ -20,7 +21,6 @@ use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
-use crate::protocol::MAX_DATA;
 use fuser::Errno;
 use fuser::ReplyEmpty;
 use fuser::ReplyWrite;
@@ -36,52 +36,6 @@ const FRAGMENT_TIME: Duration = Duration::from_millis(50);
 /// Each request wakes four threads on two hosts, so writes and closes that nobody waits for are sent at most this often.
 const INTERVAL: Duration = Duration::from_millis(40);
 const PAGE_SIZE: u64 = 4096;
-
-/// A FUSE request to write.
-pub(super) struct Write {
-    pub(super) handle: Handle,
-    /// For an append, where this host's kernel believes the end to be.
-    pub(super) offset: u64,
-    pub(super) appends: bool,
-    pub(super) is_write_back: bool,
-    pub(super) is_synchronous: bool,
-    /// Whether its task lacks `CAP_FSETID`.
-    pub(super) kills_suid: bool,
-    pub(super) data: Vec<u8>,
-}
-
-impl Write {
-    fn end(&self) -> u64 {
-        self.offset.saturating_add(self.data.len() as u64)
-    }
-
-    fn continues(&self, last: &Self) -> bool {
-        (self.handle, self.appends, self.is_write_back)
-            == (last.handle, last.appends, last.is_write_back)
-            && (self.appends || self.offset == last.end())
-            && last.data.len() + self.data.len() <= MAX_DATA as usize
-    }
-}
-
-#[derive(Default)]
-pub(super) struct Writes {
-    /// What is not sent yet, with its node.
-    unsent: Option<(NodeId, Write)>,
-    /// Until when that waits for the rest of an append.
-    held_until: Option<Instant>,
-    /// The bytes that are sent and not answered.
-    unanswered: usize,
-    /// Until when nothing more is sent for its own sake.
-    quiet_until: Option<Instant>,
-    /// The read-only files that the server has yet to close.
-    closed: Vec<Handle>,
-}
-
-impl Writes {
-    pub(super) fn is_idle(&self) -> bool {
-        self.unsent.is_none() && self.unanswered == 0
-    }
-}
 
 /// A write that has not returned yet, and its length.
 type Waiter = (Caller, ReplyWrite, usize);

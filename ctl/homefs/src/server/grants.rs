@@ -5,9 +5,9 @@
 //! The restore finds and opens those by their paths. It gets nothing else beside them.
 
 use crate::credentials;
+use crate::paths;
+use crate::paths::Inode;
 use crate::server::rights::Rights;
-use crate::store::paths;
-use crate::store::paths::Inode;
 use nix::errno::Errno;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::Grant;

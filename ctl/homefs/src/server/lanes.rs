@@ -5,12 +5,12 @@
 //! point. Those of one file system stay in order.
 
 use crate::credentials::Credentials;
+use crate::paths::Inode;
 use crate::protocol::Context;
 use crate::protocol::Handle;
 use crate::protocol::NodeNumber;
 use crate::protocol::Request;
 use crate::protocol::NO_REPLY;
-use crate::store::paths::Inode;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::collections::VecDeque;

@@ -5,16 +5,16 @@
 //! all leases, and its system call waits until the client has returned them or their term has ended.
 
 use crate::credentials;
+use crate::paths;
 use crate::protocol::Dentry;
 use crate::protocol::Epoch;
 use crate::protocol::NodeNumber;
 use crate::protocol::CACHE_TIME;
 use crate::server::nodes::Nodes;
-use crate::store::paths;
 use nix::errno::Errno;
 use nix::sys::resource::getrlimit;
 use nix::sys::resource::Resource;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::job;
@@ -151,7 +151,7 @@ impl Leases {
     /// After an open that was [covered](Self::cover): begins a new term, unless something has changed meanwhile.
     pub(super) fn grant(&mut self) -> Option<Epoch> {
         let granted = self.granted.as_mut()?;
-        let mut entries = [mailbox::entry(granted.mounts.as_fd(), libc::POLLPRI)];
+        let mut entries = [poll::entry(granted.mounts.as_fd(), libc::POLLPRI)];
         if job::poll(&mut entries, Some(Duration::ZERO)).is_err() || entries[0].revents != 0 {
             self.begin_recall();
             return None;

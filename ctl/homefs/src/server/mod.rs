@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The server on the home node. It ends with its last session.
 
-mod automount;
 mod grants;
 mod lanes;
 mod leases;
@@ -19,14 +18,14 @@ mod watches;
 mod workers;
 mod writers;
 
+use crate::paths::Roots;
+use crate::protocol::SessionId;
 use crate::server::grants::Grants;
 use crate::server::session::SavedSession;
 use crate::server::session::Session;
 use crate::server::stand_ins::StandIns;
 use crate::server::suspend::Saved;
 use crate::server::volatile::VolatileFiles;
-use crate::store::paths::Roots;
-use crate::store::SessionId;
 use crate::store::Store;
 use nix::sys::prctl;
 use nix::sys::resource;
@@ -39,6 +38,7 @@ use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::poll;
 use pmig_relay::program::FILE_SERVER;
 use pmig_sys::job;
 use std::collections::BTreeMap;
@@ -172,7 +172,7 @@ impl Server {
             let of_sessions: Vec<_> = self.sessions.values_mut().map(Session::flush).collect();
             entries.extend(of_sessions.iter().flatten());
             let sockets = self.yields.iter().map(|(_, one)| one).chain(&self.lease);
-            entries.extend(sockets.map(|one| mailbox::entry(one.as_fd(), libc::POLLIN)));
+            entries.extend(sockets.map(|one| poll::entry(one.as_fd(), libc::POLLIN)));
             // Last, since `poll` looks at one after another: it then shows every order that was sent before another event.
             entries.push(mailbox.entry());
             let timeouts = self.sessions.values().map(Session::timeout);

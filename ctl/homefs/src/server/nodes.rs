@@ -4,15 +4,15 @@
 //! A client's kernel forgets them only when it needs memory. So a node keeps its file handle, and a file descriptor only
 //! while it is in use: that would also keep the blocks of a removed file.
 
+use crate::automount;
 use crate::credentials;
+use crate::paths;
+use crate::paths::Roots;
 use crate::protocol::Attributes;
 use crate::protocol::NodeNumber;
-use crate::server::automount;
 use crate::server::grants::Grants;
-use crate::server::suspend::Renewed;
-use crate::server::suspend::Trail;
-use crate::store::paths;
-use crate::store::paths::Roots;
+use crate::trail::Renewed;
+use crate::trail::Trail;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::OFlag;

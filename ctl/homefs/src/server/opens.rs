@@ -5,11 +5,11 @@
 //! processes. The answer holds until inotify reports an open or a close.
 
 use crate::credentials;
+use crate::paths;
 use crate::protocol::Handle;
 use crate::protocol::NodeNumber;
+use crate::protocol::SessionId;
 use crate::server::writers;
-use crate::store::paths;
-use crate::store::SessionId;
 use crate::store::Store;
 use nix::unistd::AccessFlags;
 use pmig_sys::file;

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The system calls of one request. They need nothing of the [tracker](super::tracker), so a worker can make them.
 
+use crate::automount;
 use crate::credentials;
 use crate::credentials::Credentials;
 use crate::credentials::ALL_CAPABILITIES;
+use crate::paths;
+use crate::paths::Roots;
 use crate::protocol::Context;
 use crate::protocol::NodeNumber;
 use crate::protocol::Request;
+use crate::protocol::SessionId;
 use crate::protocol::Target;
 use crate::protocol::OPEN_FOR_EXEC;
-use crate::server::automount;
 use crate::server::grants::Grants;
 use crate::server::nodes::Remote;
 use crate::server::opens;
 use crate::server::opens::Writers;
-use crate::store::paths;
-use crate::store::paths::Roots;
 use crate::store::Done;
-use crate::store::SessionId;
 use crate::store::Store;
 use nix::sched;
 use nix::sched::CloneFlags;

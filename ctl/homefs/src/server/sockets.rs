@@ -4,6 +4,8 @@
 //! A connection is relayed once the client has said that it has the other end. What may block or needs another real UID has
 //! a [worker](super::workers).
 
+use crate::paths;
+use crate::paths::Roots;
 use crate::protocol;
 use crate::protocol::failure;
 use crate::protocol::Address;
@@ -14,16 +16,14 @@ use crate::protocol::FIRST_ACCEPTED;
 use crate::protocol::NO_REPLY;
 use crate::server::workers::Workers;
 use crate::sockets;
-use crate::store::paths;
-use crate::store::paths::Roots;
 use nix::errno::Errno;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
 use pmig_relay::channel_set::ChannelSet;
-use pmig_relay::mailbox;
 use pmig_relay::message::Event;
 use pmig_relay::message::Message;
+use pmig_relay::poll;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::stream::Stream;
 use pmig_sys::job;
@@ -294,7 +294,7 @@ impl Sockets {
     pub(super) fn entries(&mut self, stream: &Stream) -> Vec<libc::pollfd> {
         let own = self
             .listening()
-            .map(|(_, socket)| mailbox::entry(socket.as_fd(), libc::POLLIN));
+            .map(|(_, socket)| poll::entry(socket.as_fd(), libc::POLLIN));
         let own: Vec<_> = [self.workers.entry()].into_iter().chain(own).collect();
         [self.channels.entries(stream), own].concat()
     }

@@ -11,6 +11,7 @@ use nix::sys::signalfd::SignalFd;
 use pmig_relay::files::FilesSetup;
 use pmig_relay::files::StandIn;
 use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_sys::job;
 use pmig_sys::process;
@@ -124,7 +125,7 @@ impl StandIns {
         let all = [self.children.as_fd()]
             .into_iter()
             .chain(sockets.map(AsFd::as_fd));
-        all.map(|fd| mailbox::entry(fd, libc::POLLIN)).collect()
+        all.map(|fd| poll::entry(fd, libc::POLLIN)).collect()
     }
 
     /// Returns the signals that they have got, each with a [`StandIn::pid`], or the failure of one.

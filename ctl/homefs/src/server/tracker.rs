@@ -4,6 +4,8 @@
 //! A node is watched before it is described, and events are collected before that. So a [`Change`] that precedes an answer
 //! is older than it, and every later change follows it.
 
+use crate::paths;
+use crate::paths::Roots;
 use crate::protocol::Answer;
 use crate::protocol::Attributes;
 use crate::protocol::Change;
@@ -14,6 +16,7 @@ use crate::protocol::New;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
+use crate::protocol::SessionId;
 use crate::protocol::Status;
 use crate::protocol::Target;
 use crate::server::grants::Grants;
@@ -29,13 +32,10 @@ use crate::server::opens::Writers;
 use crate::server::operation::Effect;
 use crate::server::operation::Executed;
 use crate::server::operation::Operation;
-use crate::server::suspend::Renewed;
 use crate::server::watches::Watches;
-use crate::store::paths;
-use crate::store::paths::Roots;
 use crate::store::Done;
-use crate::store::SessionId;
 use crate::store::Store;
+use crate::trail::Renewed;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_sys::file;

@@ -5,9 +5,9 @@
 //! They are read and created with the user's rights, and nothing that exists is replaced.
 //! The agent's archive of /tmp has usually put the named files back before, and they are then only recognized.
 
-use crate::server::suspend::Renewed;
-use crate::server::suspend::Trail;
-use crate::store::paths;
+use crate::paths;
+use crate::trail::Renewed;
+use crate::trail::Trail;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::OFlag;

@@ -2,12 +2,12 @@
 //! Watches what a client may have cached, with inotify. Each thing is reported once, until the client fetches it again.
 
 use crate::credentials;
+use crate::paths;
 use crate::protocol::Attributes;
 use crate::protocol::Change;
 use crate::protocol::NodeNumber;
 use crate::protocol::CACHE_TIME;
 use crate::server::opens::Opens;
-use crate::store::paths;
 use nix::errno::Errno;
 use nix::sys::inotify::AddWatchFlags;
 use nix::sys::inotify::InitFlags;

@@ -3,7 +3,7 @@
 
 use nix::sys::eventfd::EfdFlags;
 use nix::sys::eventfd::EventFd;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use std::io;
 use std::os::fd::AsFd;
 use std::panic;
@@ -80,7 +80,7 @@ impl<T: Send + 'static> Workers<T> {
 
     /// Returns what is readable when [`Self::take`] is due.
     pub(super) fn entry(&self) -> libc::pollfd {
-        mailbox::entry(self.event.as_fd(), libc::POLLIN)
+        poll::entry(self.event.as_fd(), libc::POLLIN)
     }
 
     /// Returns the results of the threads that have finished.

@@ -2,7 +2,7 @@
 //! Searches procfs for a process that writes a file. That is slow, so it is only done where a lease cannot tell.
 
 use crate::credentials;
-use crate::store::paths;
+use crate::paths;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;

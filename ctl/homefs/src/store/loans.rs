@@ -3,11 +3,11 @@
 //!
 //! The server's thread thus need not use or close a remote file: one whose file system may hang.
 
+use crate::paths::Inode;
 use crate::protocol::Handle;
 use crate::protocol::Request;
-use crate::store::paths::Inode;
+use crate::protocol::SessionId;
 use crate::store::OpenFile;
-use crate::store::SessionId;
 use crate::store::Store;
 use std::collections::HashSet;
 use std::io;

@@ -6,15 +6,15 @@
 //! there are many pages, and across a reboot, it keeps only their digests, which detect a conflict but cannot resolve it.
 //! Such a write-back fails with `EBUSY`.
 
+use crate::paths;
+use crate::paths::Inode;
+use crate::paths::Roots;
 use crate::protocol::Changes;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
-use crate::store::paths;
-use crate::store::paths::Inode;
-use crate::store::paths::Roots;
+use crate::protocol::SessionId;
 use crate::store::Done;
-use crate::store::SessionId;
 use crate::store::Store;
 use nix::errno::Errno;
 use nix::fcntl::fcntl;

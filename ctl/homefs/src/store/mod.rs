@@ -4,11 +4,13 @@
 mod loans;
 mod locks;
 mod merge;
-pub(crate) mod paths;
 mod saved;
 #[cfg(test)]
 mod tests;
 
+use crate::paths;
+use crate::paths::Inode;
+use crate::paths::Roots;
 use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
@@ -16,14 +18,13 @@ use crate::protocol::Handle;
 use crate::protocol::LockAction;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
+use crate::protocol::SessionId;
 use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
 use crate::store::loans::Loan;
 use crate::store::locks::deadlock::Waiter;
 use crate::store::locks::Locks;
 use crate::store::merge::Bases;
-use crate::store::paths::Inode;
-use crate::store::paths::Roots;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::FallocateFlags;
@@ -45,9 +46,6 @@ use std::time::Instant;
 
 pub(crate) use merge::SavedBase;
 pub(crate) use saved::SavedStore;
-
-/// Names a client.
-pub(crate) type SessionId = u32;
 
 /// How often a lock that somebody waits for is tried.
 pub(crate) const LOCK_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,16 +2,16 @@
 //! The open files, locks and waiting requests of a [suspended](crate::server::suspend) server.
 
 use crate::credentials;
+use crate::paths;
 use crate::protocol::Handle;
 use crate::protocol::Lock;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
-use crate::server::suspend::Renewed;
-use crate::server::suspend::Trail;
-use crate::store::paths;
+use crate::protocol::SessionId;
 use crate::store::OpenFile;
-use crate::store::SessionId;
 use crate::store::Store;
+use crate::trail::Renewed;
+use crate::trail::Trail;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use serde::Deserialize;

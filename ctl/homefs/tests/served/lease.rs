@@ -9,6 +9,7 @@ use pmig_relay::files::FilesSetup;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_relay::poll;
 use pmig_relay::program::Spawned;
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -22,7 +23,7 @@ fn polled_socket(server: &Spawned) -> Option<OwnedFd> {
     let (own, theirs) = mailbox::pair().expect("a pair");
     mailbox::send(server.mailbox.as_fd(), &Order::Yield, &[theirs.as_fd()]).ok()?;
     drop(theirs);
-    let is_answered = mailbox::wait(&[own.as_fd()], Duration::from_secs(10)).expect("polled");
+    let is_answered = poll::wait(&[own.as_fd()], Duration::from_secs(10)).expect("polled");
     (is_answered && mailbox::receive::<()>(own.as_fd()).is_ok()).then_some(own)
 }
 

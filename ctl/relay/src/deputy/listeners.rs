@@ -2,11 +2,11 @@
 //! Accepts new clients of the process's TCP listeners at home.
 
 use crate::channel::Channel;
-use crate::channel::Flow;
 use crate::channel::Side;
 use crate::channels::Channels;
-use crate::mailbox;
+use crate::flow::Flow;
 use crate::message::Message;
+use crate::poll;
 use crate::spec::ChannelId;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
@@ -62,7 +62,7 @@ impl Listeners {
             .all
             .values()
             .filter(move |_| has_room && !self.is_pausing);
-        all.map(|(_, listener)| mailbox::entry(listener.as_fd(), libc::POLLIN))
+        all.map(|(_, listener)| poll::entry(listener.as_fd(), libc::POLLIN))
     }
 
     /// Accepts a connection on each listener, if any of `entries` is ready.

@@ -3,9 +3,9 @@
 
 use crate::deputy::Deputy;
 use crate::deputy::State;
-use crate::homecoming::DeputyState;
 use crate::mailbox;
-use crate::spec::DeputySetup;
+use crate::setup::DeputySetup;
+use crate::setup::DeputyState;
 use crate::stream::Backlog;
 use nix::sys::prctl;
 use std::os::fd::AsFd;

@@ -11,6 +11,7 @@ use crate::frame::Kind;
 use crate::mailbox;
 use crate::message::Message;
 use crate::message::Scope;
+use crate::poll;
 use nix::sys::signalfd::siginfo;
 use nix::sys::signalfd::SignalFd;
 use pmig_sys::job;
@@ -106,7 +107,7 @@ impl Signals {
 
     /// Returns what to wait for. While the proxy does not keep up, signals stay pending and merge.
     pub(super) fn entry(&self, has_room: bool) -> libc::pollfd {
-        mailbox::entry(self.fd.as_fd(), if has_room { libc::POLLIN } else { 0 })
+        poll::entry(self.fd.as_fd(), if has_room { libc::POLLIN } else { 0 })
     }
 
     /// Forwards the pending signals. Returns whether a `SIGCONT` was among them.

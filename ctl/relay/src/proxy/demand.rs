@@ -83,7 +83,7 @@ impl Demand {
 }
 
 fn is_readable(end: BorrowedFd<'_>) -> bool {
-    crate::mailbox::wait(&[end], Duration::ZERO).unwrap_or(true)
+    crate::poll::wait(&[end], Duration::ZERO).unwrap_or(true)
 }
 
 /// Returns whether the process seems to have the terminal to itself, in non-canonical mode.

@@ -3,6 +3,7 @@
 
 use crate::channel::Channel;
 use crate::mailbox;
+use crate::poll;
 use crate::spec::ChannelSpec;
 use nix::unistd;
 use pmig_sys::terminal;
@@ -74,7 +75,7 @@ impl Detached {
             .client
             .iter()
             .chain(masters.skip(self.client.iter().len()));
-        all.map(|fd| mailbox::entry(fd.as_fd(), libc::POLLIN))
+        all.map(|fd| poll::entry(fd.as_fd(), libc::POLLIN))
     }
 
     /// Reads the masters that are ready, so that output never blocks.

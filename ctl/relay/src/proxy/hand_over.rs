@@ -5,19 +5,20 @@
 //! read. That changes nothing for them, so it simply goes on if the migration is aborted.
 
 use crate::channel::Channel;
-use crate::channel::Flow;
-use crate::channel::Item;
 use crate::channel::CHUNK;
+use crate::flow::Flow;
+use crate::flow::Item;
 use crate::mailbox;
 use crate::mailbox::Order;
 use crate::passing::FROM_PROCESS;
+use crate::poll;
 use crate::proxy::Phase;
 use crate::proxy::Proxy;
+use crate::setup::Job;
+use crate::setup::RelayState;
 use crate::spec::ChannelId;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
-use crate::spec::Job;
-use crate::spec::RelayState;
 use nix::errno::Errno;
 use nix::sys::socket;
 use nix::sys::socket::MsgFlags;
@@ -50,7 +51,7 @@ pub struct Outline {
     pub job: Job,
     /// Its state, without anything in transit.
     pub state: RelayState,
-    /// See [`crate::spec::ProxySetup::identities`]. A TCP connection is known by its addresses.
+    /// See [`crate::setup::ProxySetup::identities`]. A TCP connection is known by its addresses.
     pub identities: BTreeMap<ChannelId, u64>,
 }
 
@@ -195,8 +196,7 @@ fn is_settled(channel: &Channel, end: Option<BorrowedFd<'_>>) -> io::Result<bool
     }
     let is_sent = channel.flow.is_read_out || net::send_queue(end)?.0 == 0;
     let (queued, unsent) = net::send_queue(channel.fd.as_fd())?;
-    let has_more =
-        !channel.flow.is_read_out && mailbox::wait(&[channel.fd.as_fd()], Duration::ZERO)?;
+    let has_more = !channel.flow.is_read_out && poll::wait(&[channel.fd.as_fd()], Duration::ZERO)?;
     Ok(is_sent && queued == unsent && !has_more)
 }
 
@@ -239,7 +239,7 @@ fn unread(channel: &Channel, end: BorrowedFd<'_>) -> io::Result<Vec<Vec<u8>>> {
 /// Reads the input of a pty and writes it again. `slave` is non-blocking.
 fn peek_terminal(master: &Channel, slave: BorrowedFd<'_>) -> io::Result<Vec<Vec<u8>>> {
     let mut data = vec![0; CHUNK];
-    if !mailbox::wait(&[slave], Duration::ZERO)? {
+    if !poll::wait(&[slave], Duration::ZERO)? {
         return Ok(Vec::new());
     }
     // Only the foreground may read. Both calls fail if this is not the proxy's controlling terminal.
@@ -276,7 +276,7 @@ fn peek_socket(end: BorrowedFd<'_>, has_messages: bool) -> io::Result<Vec<Vec<u8
     let mut all = Vec::new();
     let mut buffer = vec![0; crate::frame::MAX_BODY];
     let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
-    let mut entry = [mailbox::entry(end, libc::POLLRDHUP)];
+    let mut entry = [poll::entry(end, libc::POLLRDHUP)];
     job::poll(&mut entry, Some(Duration::ZERO))?;
     let has_end = !has_messages || entry[0].revents != 0;
     let result = loop {

@@ -3,7 +3,7 @@
 
 use crate::channel::Channel;
 use crate::message::Scope;
-use crate::spec::Job;
+use crate::setup::Job;
 use nix::unistd;
 use pmig_sys::job;
 use pmig_sys::process;

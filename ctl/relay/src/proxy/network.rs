@@ -4,7 +4,7 @@
 //! Every address is local in it, and it has no device but `lo`. A socket stays in the namespace that made it, so the
 //! process, which is in the host's, talks to its proxy as if to its old peer.
 
-use crate::mailbox;
+use crate::poll;
 use nix::errno::Errno;
 use nix::sched::setns;
 use nix::sched::CloneFlags;
@@ -51,7 +51,7 @@ impl ScratchNetwork {
         let listener = self.socket(to)?;
         socket::listen(&listener, socket::Backlog::new(1)?)?;
         let client = self.connect(from, to)?;
-        mailbox::wait(&[listener.as_fd()], HANDSHAKE_LIMIT)?;
+        poll::wait(&[listener.as_fd()], HANDSHAKE_LIMIT)?;
         Ok((client, TcpListener::from(listener).accept()?.0.into()))
     }
 

@@ -3,7 +3,7 @@
 
 use crate::bwrap::options;
 use crate::container::account::Account;
-use crate::container::data::Data;
+use crate::container::directories::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::image::Container;

@@ -1,25 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What differs between container engines.
 
-use crate::bwrap::engine::Bubblewrap;
-use crate::container::attach::Foreground;
-use crate::container::data::Data;
-use crate::container::fence;
+use crate::container::directories::Data;
+use crate::container::foreground::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
-use crate::container::networks;
+use crate::container::log_stream::LogSender;
+use crate::container::log_stream::StagedLog;
 use crate::container::networks::Networks;
 use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
-use crate::docker::engine::Docker;
-use crate::docker::log_stream::LogSender;
-use crate::docker::log_stream::StagedLog;
-use crate::incus::engine::Incus;
-use crate::lxc::engine::Lxc;
-use crate::podman::cli::Podman;
 use pmig_host::found::Found;
 use serde_json::Value;
 use std::io;
@@ -132,14 +125,14 @@ pub(crate) trait Engine {
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
 
-    /// Creates the [`fence`] of `name` from the image with this ID.
+    /// Creates the [fence](crate::container::fence) of `name` from the image with this ID.
     fn create_fence(&self, _name: &str, _image: &str) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Removes the [`fence`] of a visitor that is home again, and what pmig has added to the engine for it.
-    fn end_visit(&self, name: &str) -> io::Result<()> {
-        fence::remove(&*self.kind().engine(), name).map(drop)
+    /// Removes the [fence](crate::container::fence) of a visitor that is home again, and what pmig has added to the engine for it.
+    fn end_visit(&self, _name: &str) -> io::Result<()> {
+        Ok(())
     }
 
     /// Creates an empty volume, unless it exists.
@@ -197,38 +190,7 @@ pub(crate) struct Placeholder {
     pub(crate) _lifeline: Option<OwnedFd>,
 }
 
-impl EngineKind {
-    pub(crate) fn foreground(self) -> io::Result<Box<dyn Foreground>> {
-        let none = || io::Error::other(format!("no client of {} stays attached", self.label()));
-        self.engine().foreground().ok_or_else(none)
-    }
-
-    pub(crate) fn engine(self) -> Box<dyn Engine> {
-        match self {
-            Self::Podman | Self::Rootless(_) => Box::new(Podman { user: self.user() }),
-            Self::Sandbox(uid) => Box::new(Bubblewrap(uid)),
-            Self::Docker => Box::new(Docker),
-            Self::Lxc => Box::new(Lxc),
-            Self::Incus => Box::new(Incus),
-        }
-    }
-}
-
 /// Returns whether `policy` ever restarts a container.
 pub(crate) fn restarts(policy: &str) -> bool {
     !["", "no"].contains(&policy)
-}
-
-/// Removes a container where that cannot fail any more. Returns why the fence that it had replaced is not back.
-pub(crate) fn remove(engine: &dyn Engine, id: &str, owned: &[String]) -> Option<String> {
-    let (joined, owned) = networks::split(owned);
-    let (fence, owned) = fence::split(&owned);
-    if let Err(error) = engine.remove(id, &owned) {
-        tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
-    }
-    let fenced = fence::close(engine, fence.as_deref());
-    networks::release(engine, &joined);
-    let error = fenced.err()?;
-    tracing::error!(%error, "cannot fence a container");
-    Some(error.to_string())
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The container that a tree runs as.
 
-use crate::docker::log::LogCursor;
-use crate::lxc::baseline::Baseline;
+use crate::container::baseline::Baseline;
+use crate::container::log::LogCursor;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;

@@ -5,32 +5,28 @@
 //! streams and monitor. Only its init process is a *placeholder*, which runs no instruction of the program. The module
 //! turns that very process into the first vessel, so the engine supervises the restored init without being told.
 //!
-//! On the source the engine is kept from restarting the container before the commit, and [removes](removal) it afterwards.
+//! On the source the engine is kept from restarting the container before the commit, and [removes](crate::lifecycle::removal) it afterwards.
 
 pub(crate) mod account;
-pub(crate) mod adapter;
-pub mod attach;
+pub mod baseline;
 pub(crate) mod clients;
-pub mod created;
-pub mod data;
+pub(crate) mod directories;
 pub(crate) mod engine;
 pub(crate) mod etc_files;
-pub mod exec;
 pub mod failures;
 pub(crate) mod fence;
+pub mod foreground;
 pub(crate) mod http;
 pub mod image;
 pub(crate) mod json;
 pub mod layer;
+pub mod log;
+pub(crate) mod log_stream;
 pub mod networks;
 pub mod oci;
-pub mod ownership;
-pub mod ports;
-pub mod removal;
 pub mod replicas;
-pub mod supervisor;
+pub(crate) mod rollback;
 pub mod transfer;
-pub mod unit;
 pub(crate) mod volumes;
 pub mod workspace;
 pub mod wrapper;

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives an arriving container its networks. One that pmig has created is removed with its last container.
 
-use crate::container::engine::Engine;
-use crate::container::image::ContainerImage;
 use pmig_core::obstacle::destination::SUBNET_TAKEN;
 use pmig_host::addresses;
 use pmig_host::found::Found;
@@ -55,15 +53,6 @@ pub(crate) trait Networks {
 
 /// A network of an arriving container, and its name on this host.
 pub(crate) type Provided = (Network, String);
-
-/// Describes the networks of a container that runs here.
-pub fn of(image: &ContainerImage) -> io::Result<Vec<Network>> {
-    image
-        .engine
-        .engine()
-        .networks()
-        .map_or(Ok(Vec::new()), |networks| networks.of_container(&image.id))
-}
 
 /// Returns the networks of a workload. Only in a group does another container know its addresses.
 pub(crate) fn wanted(workload: Option<&Workload>) -> Vec<Network> {
@@ -132,8 +121,8 @@ pub(crate) fn provide(
 }
 
 /// [Releases](Networks::release) the networks of a container that has been removed.
-pub(crate) fn release(engine: &dyn Engine, names: &[String]) {
-    let Some(networks) = engine.networks() else {
+pub(crate) fn release(networks: Option<&dyn Networks>, names: &[String]) {
+    let Some(networks) = networks else {
         return;
     };
     for name in names {

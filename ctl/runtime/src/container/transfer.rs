@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Streams an image or a root file system from a command on the source to a command on the destination.
 
-use crate::lxc::baseline::Baseline;
-use crate::lxc::baseline::PendingBaseline;
+use crate::container::baseline::Baseline;
+use crate::container::baseline::PendingBaseline;
 use pmig_sys::memory;
 use pmig_sys::setns;
 use std::fs::File;

@@ -2,12 +2,7 @@
 //! The working directory of one migration of a container. It also names what the next agent must undo if this one dies
 //! before it has an undo log.
 
-use crate::container::engine;
-use crate::container::engine::Engine;
-use crate::container::failures;
 use crate::container::image::EngineKind;
-use crate::container::networks;
-use crate::container::replicas;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -21,22 +16,21 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
 
 /// Lines: the qualified ID of the container that is being created, then its volumes.
-const CREATED: &str = "container";
+pub(super) const CREATED: &str = "container";
 /// Lines: the qualified ID of a container whose restart policy is off, then that policy.
-const SUSPENDED: &str = "restart";
+pub(super) const SUSPENDED: &str = "restart";
 /// Lines: the engine, as an empty qualified ID, then the networks of the container that is being created.
-const JOINED: &str = "networks";
+pub(super) const JOINED: &str = "networks";
 /// Lines: the path of a sysctl, a space and its value.
-const SYSCTLS: &str = "sysctls";
+pub(super) const SYSCTLS: &str = "sysctls";
 
 /// A directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    directory: PathBuf,
-    is_kept: AtomicBool,
+    pub(super) directory: PathBuf,
+    pub(super) is_kept: AtomicBool,
 }
 
 impl Workspace {
@@ -108,12 +102,6 @@ impl Workspace {
             .map(|(path, value)| format!("{path} {}", value.trim()));
         self.write(SYSCTLS, &lines.collect::<Vec<_>>())
     }
-
-    /// Undoes what was recorded. If that fails, the directory stays for the next agent.
-    pub(crate) fn undo(&self) {
-        self.is_kept
-            .store(!undo(&self.directory, &[], false), Ordering::Relaxed);
-    }
 }
 
 impl Drop for Workspace {
@@ -130,102 +118,10 @@ fn public_of(directory: &Path) -> PathBuf {
     format!("/run/pmig-engine-{name:.12}").into()
 }
 
-fn remove(directory: &Path) {
+pub(super) fn remove(directory: &Path) {
     for path in [&view::on_host(&public_of(directory)), directory] {
         if let Err(error) = fs::remove_dir_all(path).unless_gone() {
             tracing::warn!(%error, ?path, "cannot remove the workspace of a container");
         }
-    }
-}
-
-/// Undoes a record, given the ID of its container and its other lines.
-type Step<'a> = dyn Fn(&dyn Engine, &str, &[String]) -> io::Result<()> + 'a;
-
-/// Undoes what `directory` records, except for the containers in `claimed`. Returns whether that has worked. If it
-/// `is_recovery`, the host may have booted since.
-fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
-    let lines = |name: &str| {
-        let text = fs::read_to_string(directory.join(name))
-            .unless_gone()?
-            .unwrap_or_default();
-        io::Result::Ok(text.lines().map(str::to_owned).collect::<Vec<_>>())
-    };
-    let with = |name, step: &Step<'_>| match lines(name)?.split_first() {
-        Some((qualified, rest)) if !claimed.contains(qualified) => {
-            let (kind, id) = EngineKind::split(qualified)?;
-            step(&*kind.engine(), id, rest)
-        }
-        _ => Ok(()),
-    };
-    let work = || {
-        for (path, value) in lines(SYSCTLS)?
-            .iter()
-            .filter_map(|line| line.split_once(' '))
-        {
-            fs::write(path, value)?;
-        }
-        // Never retried: by then these names may be those of a container that has arrived.
-        with(CREATED, &|own, id, volumes| {
-            if let Err(error) = replicas::withdraw(directory) {
-                tracing::warn!(%error, id, "the replicas of its volumes are removed with a container");
-            }
-            if let Some(unfenced) = engine::remove(own, id, volumes) {
-                failures::report(&unfenced);
-            }
-            Ok(())
-        })?;
-        fs::remove_file(directory.join(CREATED)).unless_gone()?;
-        if is_recovery {
-            with(JOINED, &|engine, _, names| {
-                networks::release(engine, names);
-                Ok(())
-            })?;
-        }
-        with(SUSPENDED, &|engine, id, policy| {
-            engine.set_restart(id, &policy.concat())?;
-            if is_recovery {
-                engine.revive(id, &policy.concat())
-            } else {
-                Ok(())
-            }
-        })
-    };
-    let done = work().inspect_err(|error| {
-        failures::report(&format!(
-            "cannot undo a change to a container; the next agent tries again: {error}"
-        ))
-    });
-    done.is_ok()
-}
-
-/// Undoes and removes the directories that a dead agent left below `place`. Undo logs take care of the containers in
-/// `claimed`.
-pub fn clean_up(place: &Path, claimed: &[String]) {
-    let all = fs::read_dir(place).into_iter().flatten().flatten();
-    // The next agent tries the others again.
-    for directory in all
-        .map(|entry| entry.path())
-        .filter(|one| undo(one, claimed, true))
-    {
-        remove(&directory);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failed_undo_is_reported() -> io::Result<()> {
-        let (sender, reported) = std::sync::mpsc::channel();
-        failures::report_to(move |text| drop(sender.send(text.to_owned())));
-        let top = tempfile::tempdir()?;
-        let workspace = Workspace::new(&top.path().join("work"))?;
-        workspace.will_change(&[(top.path().display().to_string(), "1".to_owned())])?;
-        workspace.undo();
-        assert!(reported
-            .try_iter()
-            .any(|text| text.contains("tries again: Is a directory")));
-        Ok(())
     }
 }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Infers which processes wait for a container. The API only tells whether it was created for a client.
 
-use crate::container::attach;
 use crate::container::clients;
 use crate::container::clients::value;
 use crate::container::clients::CommandLine;
+use crate::container::foreground;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
@@ -142,7 +142,7 @@ pub(super) fn has_api_clients() -> io::Result<bool> {
 pub(super) fn has_client(container: &Value, monitor: u32) -> io::Result<bool> {
     let previous = text(container, &format!("/Config/Labels/{PREVIOUS_ID}"));
     let relay = [
-        attach::VERB.to_owned(),
+        foreground::VERB.to_owned(),
         EngineKind::Docker.qualify(previous),
     ];
     let dockerd = dockerd()?;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Describes a container for another host's Docker, and creates it there.
 
+use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::fence;
 use crate::container::image::Container;
@@ -9,8 +10,14 @@ use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::json::NETWORKS;
+use crate::container::log;
+use crate::container::log_stream;
+use crate::container::log_stream::Listing;
+use crate::container::log_stream::LogSender;
+use crate::container::log_stream::StagedLog;
 use crate::container::networks::Provided;
 use crate::container::replicas;
+use crate::container::rollback;
 use crate::container::transfer::Parts;
 use crate::container::volumes;
 use crate::container::workspace::Workspace;
@@ -18,11 +25,6 @@ use crate::container::wrapper::BLOCKER;
 use crate::docker::api;
 use crate::docker::image;
 use crate::docker::layer;
-use crate::docker::log;
-use crate::docker::log_stream;
-use crate::docker::log_stream::Listing;
-use crate::docker::log_stream::LogSender;
-use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::endpoint;
 use crate::docker::networks::keep_addresses;
 use crate::docker::provisions;
@@ -269,6 +271,7 @@ fn is_blocked(error: &io::Error) -> bool {
 }
 
 pub(super) fn create(
+    engine: impl Engine + Copy + 'static,
     one: &ContainerImage,
     parts: &Parts<'_>,
     networks: &[Provided],
@@ -276,21 +279,22 @@ pub(super) fn create(
 ) -> io::Result<Placeholder> {
     const RETRIES: usize = 4;
     for _ in 0..RETRIES {
-        match attempt(one, parts, networks, workspace) {
+        match attempt(engine, one, parts, networks, workspace) {
             // The wrapper has not run, so the replicas are still staged.
             Err(error)
                 if is_blocked(&error) && parts.staged.iter().all(|(_, path)| path.exists()) =>
             {
                 tracing::warn!(%error, "containerd has bypassed the shim; creating the container again");
-                workspace.undo();
+                rollback::undo(workspace, &|_| Box::new(engine));
             }
             result => return result,
         }
     }
-    attempt(one, parts, networks, workspace)
+    attempt(engine, one, parts, networks, workspace)
 }
 
 fn attempt(
+    engine: impl Engine,
     one: &ContainerImage,
     parts: &Parts<'_>,
     networks: &[Provided],
@@ -351,7 +355,7 @@ fn attempt(
             .then(|| text(after, "/Name"))
             .map(|name| volumes::directory(&root.join("volumes"), name))
     })?;
-    let fence = fence::open_for(&*one.engine.engine(), one, id, workspace)?;
+    let fence = fence::open_for(&engine, one, id, workspace)?;
     api::rename(id, &one.name)?;
     shim::start(id, &workspace.path())?;
     with_nonlocal_bind(&one.ports, workspace, || {

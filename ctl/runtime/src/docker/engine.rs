@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for Docker.
 
-use crate::container::attach::Foreground;
-use crate::container::data::Data;
-use crate::container::data::DataDirectory;
+use crate::container::directories::Data;
+use crate::container::directories::DataDirectory;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::etc_files;
 use crate::container::fence;
+use crate::container::foreground::Foreground;
 use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::log;
+use crate::container::log_stream::LogSender;
+use crate::container::log_stream::StagedLog;
 use crate::container::networks::Networks;
 use crate::container::networks::Provided;
 use crate::container::oci::State;
@@ -26,9 +29,6 @@ use crate::docker::create;
 use crate::docker::image;
 use crate::docker::inspect;
 use crate::docker::layer;
-use crate::docker::log;
-use crate::docker::log_stream::LogSender;
-use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::DockerNetworks;
 use crate::docker::provisions;
 use crate::docker::shared_volumes;
@@ -44,6 +44,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
 
+#[derive(Clone, Copy)]
 pub(crate) struct Docker;
 
 fn init_in(own: &Value) -> u32 {
@@ -169,7 +170,7 @@ impl Engine for Docker {
         networks: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        create::create(one, &parts, networks, workspace)
+        create::create(*self, one, &parts, networks, workspace)
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {

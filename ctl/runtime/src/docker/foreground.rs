@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Foreground`] implementation for Docker.
 
-use crate::container::attach::pass;
-use crate::container::attach::Foreground;
-use crate::container::exec;
+use crate::container::foreground;
+use crate::container::foreground::pass;
+use crate::container::foreground::Foreground;
 use crate::container::http;
 use crate::container::image::ContainerImage;
 use crate::container::json;
@@ -76,8 +76,8 @@ impl Foreground for Docker {
         let filters = serde_json::json!({ "container": [id], "event": ["exec_start"] });
         let request = format!(
             "GET /events?since={}&until={}&filters={}",
-            exec::timestamp(since),
-            exec::timestamp(exec::unix_time()?),
+            foreground::timestamp(since),
+            foreground::timestamp(foreground::unix_time()?),
             http::encoded(&filters.to_string())
         );
         for line in io::read_to_string(api::open(&request, None)?)?.lines() {

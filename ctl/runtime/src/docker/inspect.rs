@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Describes a running container, and what a destination lacks for it.
 
-use crate::container::attach;
 use crate::container::fence;
+use crate::container::foreground;
 use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
@@ -54,7 +54,7 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
         .any(|name| setting(name).starts_with("container:"));
     let reasons = [
         (
-            text(own, "/Name").contains(attach::DEPUTY_MARK),
+            text(own, "/Name").contains(foreground::DEPUTY_MARK),
             "it is the deputy of a container that has left",
         ),
         (json::is_set(own, "/State/Paused"), "it is paused"),

@@ -3,8 +3,8 @@
 //!
 //! Docker has no call that restores a container from another host, and none that chooses an ID or an address on the
 //! default bridge. So the destination [creates](create) one with the same name and configuration, and starts it through a
-//! [shim](shim) whose `runc` is pmig's wrapper. The [log](log) is copied, and so is an [image](image) that it lacks. A
-//! client in the foreground [stays attached](crate::container::attach).
+//! [shim](shim) whose `runc` is pmig's wrapper. The [log](crate::container::log) is copied, and so is an [image](image) that it lacks. A
+//! client in the foreground [stays attached](crate::lifecycle::attach).
 
 mod activation;
 mod api;
@@ -16,8 +16,6 @@ mod foreground;
 pub mod image;
 mod inspect;
 mod layer;
-pub mod log;
-pub(crate) mod log_stream;
 mod networks;
 mod provisions;
 pub mod shared_volumes;

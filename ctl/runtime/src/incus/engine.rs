@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for Incus. The ID of a container is its directory.
 
-use crate::container::data::Data;
+use crate::container::directories::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::image::Container;
@@ -256,7 +256,7 @@ impl Engine for Incus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::data::workload_name;
+    use crate::lifecycle::data::workload_name;
 
     #[test]
     fn the_root_of_a_container_in_a_project_is_set_aside_for_its_workload() {

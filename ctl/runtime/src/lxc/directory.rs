@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Copies the directory of a system container, which holds its root file system.
 
+use crate::container::baseline::PendingBaseline;
 use crate::container::replicas;
 use crate::container::transfer;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::transfer::Stream;
 use crate::container::workspace::Workspace;
-use crate::lxc::baseline::PendingBaseline;
 use pmig_host::paths::is_below;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::view;
@@ -164,7 +164,7 @@ pub(crate) fn copy_obstacle(directory: &Path) -> io::Result<Option<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lxc::baseline::Change;
+    use crate::container::baseline::Change;
     use std::ffi::OsStr;
     use std::os::unix::fs::symlink;
     use std::time::SystemTime;

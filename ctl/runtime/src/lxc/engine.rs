@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for LXC. The ID of a container is its directory.
 
-use crate::container::data::Data;
+use crate::container::directories::Data;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;

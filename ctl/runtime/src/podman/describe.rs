@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Describes a running podman container, and finds what podman could not recreate.
 
-use crate::container::attach;
-use crate::container::attach::Foreground;
+use crate::container::foreground::Foreground;
+use crate::container::foreground::DEPUTY_MARK;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::json;
@@ -173,7 +173,7 @@ fn unsupported(own: &Value, has_unit: bool, pod: Option<&Pod>) -> Option<&'stati
             "it belongs to a systemd service that is no quadlet of root",
         ),
         (
-            text(own, "/Name").contains(attach::DEPUTY_MARK),
+            text(own, "/Name").contains(DEPUTY_MARK),
             "it is the deputy of a container that has left",
         ),
     ];

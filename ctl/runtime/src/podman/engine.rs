@@ -2,16 +2,16 @@
 //! The [`Engine`] implementation for podman.
 
 use crate::container::account;
-use crate::container::attach::Foreground;
-use crate::container::data::Data;
-use crate::container::data::DataDirectory;
-use crate::container::data::LOG_LINKS;
+use crate::container::directories::Data;
+use crate::container::directories::DataDirectory;
+use crate::container::directories::LOG_LINKS;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
 use crate::container::etc_files;
 use crate::container::failures;
 use crate::container::fence;
+use crate::container::foreground::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -211,6 +211,10 @@ impl Engine for Podman {
             fence::PROGRAM,
         ])
         .map(drop)
+    }
+
+    fn end_visit(&self, name: &str) -> io::Result<()> {
+        fence::remove(self, name).map(drop)
     }
 
     fn ensure_volume(&self, name: &str) -> io::Result<()> {

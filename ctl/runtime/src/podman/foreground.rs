@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Foreground`] implementation for podman. Its clients talk to conmon (src/conn_sock.c, src/ctrl.c).
 
-use crate::container::attach::Foreground;
 use crate::container::clients;
 use crate::container::clients::CommandLine;
-use crate::container::exec;
+use crate::container::foreground;
+use crate::container::foreground::Foreground;
 use crate::container::image::ContainerImage;
 use crate::container::oci::State;
 use crate::podman::cli::Podman;
@@ -118,7 +118,7 @@ impl Foreground for Podman {
             }
             Ok(bundle.metadata()?.modified()? >= SystemTime::UNIX_EPOCH + since)
         })?;
-        let since = format!("--since={}", exec::timestamp(since));
+        let since = format!("--since={}", foreground::timestamp(since));
         let container = format!("--filter=container={id}");
         // A health check has no such event.
         let words = [

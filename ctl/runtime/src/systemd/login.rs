@@ -7,7 +7,7 @@ use crate::systemd::service::is_managed;
 use pmig_host::process::CGROUPS;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
-use pmig_relay::spec::Setup;
+use pmig_relay::setup::Setup;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
 use std::fs;

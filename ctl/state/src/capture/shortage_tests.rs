@@ -12,6 +12,7 @@ use crate::resources::membership;
 use crate::resources::namespaces;
 use crate::resources::sysv;
 use crate::restorer::testing;
+use crate::sysctls;
 use pmig_host::addresses;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process_tree;
@@ -50,7 +51,7 @@ fn capture_without_file_descriptors() {
     assert!(!namespaces::capture::is_below(own, &[]));
     assert_emfile(process_tree::below(&[own]));
     assert_emfile(namespaces::capture::stranger(own, "mnt", &[]));
-    assert_emfile(namespaces::sysctls::settings(&["kernel/shmmax".to_owned()]));
+    assert_emfile(sysctls::settings(&["kernel/shmmax".to_owned()]));
     assert_emfile(sysv::capture::describe(&mut tree, CaptureMode::Frozen));
     assert_emfile(membership::autogroup::of("self"));
     assert_emfile(stale_copies::capture::follow(&mut tree));

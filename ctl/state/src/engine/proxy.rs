@@ -7,6 +7,7 @@ use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_host::view;
 use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_relay::program::LAST_FD_VARIABLE;
 use pmig_sys::procfs;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
@@ -102,7 +103,7 @@ impl PendingProxy {
 
     /// Waits until the proxy has started, and has closed the files of the processes that are not deferred.
     pub(crate) fn wait(&self, helper: &Vessel) -> Result<(), VesselError> {
-        let waited = mailbox::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
+        let waited = poll::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
         waited.map_err(VesselError::agent("wait for the proxy"))?;
         match mailbox::next_sign(self.mailbox.as_fd()) {
             Some(mailbox::STARTED) => Ok(()),

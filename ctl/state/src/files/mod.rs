@@ -13,6 +13,7 @@ pub mod deltas;
 pub mod digests;
 pub mod directories;
 pub(crate) mod held;
+pub(crate) mod host_path;
 pub mod identity;
 pub mod manifest;
 pub mod nodes;

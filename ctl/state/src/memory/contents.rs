@@ -8,7 +8,7 @@ use crate::image::tree::Tree;
 use crate::resources::ghost_files::nodes::proc_fd_link;
 use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::ghost_files::pending_file::PendingFiles;
-use crate::resources::mm::precopied_shmem::PrecopiedShmem;
+use crate::resources::ghost_files::precopied_shmem::PrecopiedShmem;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;

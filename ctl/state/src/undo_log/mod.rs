@@ -24,7 +24,7 @@ use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
-use pmig_runtime::runtime;
+use pmig_runtime::adapters;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_sys::atomic_file;
@@ -229,7 +229,7 @@ impl UndoLog {
     /// Tells systemd and the container engines of `event`.
     pub(crate) fn notify(&mut self, event: Event) {
         let mut entries = self.runtime_entries();
-        runtime::notify(event, &mut entries);
+        adapters::notify(event, &mut entries);
         self.failures.append(&mut entries.failures);
     }
 

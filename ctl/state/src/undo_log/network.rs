@@ -4,6 +4,9 @@
 use crate::image::namespaces::NamespaceImage;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;
+use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_sys::setns;
 use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::namespace::DEVICE_MACVLAN;
 use serde::Deserialize;
@@ -53,4 +56,45 @@ pub struct NatMapping {
     pub outside: SocketAddr,
     /// Whether the processes opened the connection (SNAT), rather than accepted it (DNAT).
     pub begun_inside: bool,
+}
+
+/// Removes addresses from this host, without losing others.
+pub(crate) fn remove_addresses(all: &[InterfaceAddress]) {
+    if all.is_empty() {
+        return;
+    }
+    let done = setns::outside(|| {
+        remove_addresses_here(all);
+        Ok(())
+    });
+    if let Err(error) = done {
+        tracing::error!(%error, "cannot remove migrated addresses");
+    }
+}
+
+fn remove_addresses_here(all: &[InterfaceAddress]) {
+    let before = addresses::all().unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot list the addresses; removing the migrated ones anyway");
+        all.to_vec()
+    });
+    let is_in = |list: &[InterfaceAddress], one: &InterfaceAddress| {
+        let mut list = list.iter();
+        list.any(|own| (own.address, own.interface) == (one.address, one.interface))
+    };
+    for one in all.iter().filter(|one| is_in(&before, one)) {
+        if let Err(error) = addresses::remove(one) {
+            tracing::error!(%error, address = %one.address, "cannot remove a migrated address");
+        }
+    }
+    // Removing a primary address also removes its secondaries, unless `promote_secondaries` is set
+    // (net/ipv4/devinet.c).
+    let Ok(now) = addresses::all() else { return };
+    for one in before
+        .iter()
+        .filter(|one| !is_in(&now, one) && !is_in(all, one))
+    {
+        if let Err(error) = addresses::add(one) {
+            tracing::error!(%error, address = %one.address, "cannot restore a secondary address");
+        }
+    }
 }

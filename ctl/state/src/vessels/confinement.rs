@@ -2,18 +2,11 @@
 //! The vessels of a rootless container. Its user can change their mounts at any time, so they never resolve a path with more
 //! than his rights: their effective IDs are his, and they lack the capabilities that `open` looks at.
 
-use crate::vessels::opener;
-use crate::vessels::opener::set_capabilities;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::vessel::Vessel;
 use linux_raw_sys::general as uapi;
-use pmig_host::error::VesselError;
 use pmig_sys::credentials;
-use pmig_sys::credentials::FileCredentials;
 
-/// The capabilities that [`Vessel::privileged`] lends. The opener of a file in procfs would gain by them.
-const LENT: u64 = 1 << uapi::CAP_SYS_PTRACE | 1 << uapi::CAP_SYS_ADMIN;
+/// The capabilities that `Vessel::privileged` lends. The opener of a file in procfs would gain by them.
+pub(super) const LENT: u64 = 1 << uapi::CAP_SYS_PTRACE | 1 << uapi::CAP_SYS_ADMIN;
 /// The capabilities that are not in effect.
 pub(super) const WITHHELD: u64 = credentials::PERMISSIONS
     | LENT
@@ -26,8 +19,8 @@ pub(super) const WITHHELD: u64 = credentials::PERMISSIONS
 /// The host's IDs of the container's root. They stand for 0 wherever a list sets an effective or file system ID.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Confinement {
-    uid: u32,
-    gid: u32,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
 }
 
 impl Confinement {
@@ -41,52 +34,11 @@ impl Confinement {
     }
 }
 
-impl Vessel {
-    /// Confines this first vessel, and so all that descend from it.
-    pub(crate) fn confine(&self, root: &FileCredentials) -> Result<(), VesselError> {
-        const WHAT: &str = "become the root of the container";
-        let (mut list, uid, gid) = (List::new(), root.uid, root.gid);
-        list.call(
-            WHAT,
-            libc::SYS_prctl,
-            args![libc::PR_SET_SECUREBITS, libc::SECBIT_NO_SETUID_FIXUP],
-        );
-        opener::set_groups(&mut list, &root.groups);
-        list.call(WHAT, libc::SYS_setresgid, args![-1, gid, -1]);
-        list.call(WHAT, libc::SYS_setresuid, args![-1, uid, -1]);
-        // An ID of -1 would have changed nothing.
-        list.expect(WHAT, libc::SYS_geteuid, args![], uid.into());
-        self.run(&list)?;
-        self.control
-            .confinement
-            .get_or_init(|| Confinement { uid, gid });
-        self.withhold(WITHHELD)
-    }
-
-    /// Runs `work`, which resolves no path in the container's mounts, with [`LENT`] too.
-    pub(crate) fn privileged<T>(
-        &self,
-        work: impl FnOnce() -> Result<T, VesselError>,
-    ) -> Result<T, VesselError> {
-        if self.control.confinement.get().is_none() {
-            return work();
-        }
-        self.withhold(WITHHELD & !LENT)?;
-        let result = work();
-        self.withhold(WITHHELD).and(result)
-    }
-
-    fn withhold(&self, capabilities: u64) -> Result<(), VesselError> {
-        let (mut list, (all, _)) = (List::new(), self.capabilities);
-        list.allow_all_capabilities();
-        set_capabilities(&mut list, all & !capabilities, all, 0);
-        self.run(&list).map(drop)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vessels::opener::set_capabilities;
+    use crate::vessels::syscall_list::List;
 
     #[test]
     fn a_return_to_root_is_one_to_the_root_of_the_container() {

@@ -8,10 +8,12 @@
 )]
 #[path = "../../vessel/abi.rs"]
 pub(crate) mod abi;
+pub mod advice;
 pub mod batch;
 pub mod cleanup_list;
 pub mod clone;
 pub mod clone_flags;
+mod confine;
 pub(crate) mod confinement;
 pub mod control;
 pub(crate) mod distant_pids;
@@ -19,6 +21,7 @@ pub mod fork_planner;
 pub mod host_pids;
 pub(crate) mod idle;
 pub mod layout;
+pub mod maps;
 pub mod opener;
 mod patience;
 pub mod pid_cursor;
@@ -28,4 +31,5 @@ pub mod spawn;
 pub mod spawn_options;
 pub mod syscall_list;
 pub(crate) mod tids;
+pub(crate) mod unix_address;
 pub mod vessel;

@@ -2,7 +2,7 @@
 //! Where and how the vessels of a tree are created.
 
 use pmig_host::view::NamespaceView;
-use pmig_runtime::container::created::CreatedContainer;
+use pmig_runtime::created::CreatedContainer;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;

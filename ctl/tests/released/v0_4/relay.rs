@@ -11,7 +11,7 @@ use pmig_relay::mailbox::Order;
 use pmig_relay::message::Event;
 use pmig_relay::message::Message;
 use pmig_relay::program;
-use pmig_relay::spec::Setup;
+use pmig_relay::setup::Setup;
 use pmig_state::image::homefs::NetworkMount;
 use pmig_state::image::homefs::View;
 

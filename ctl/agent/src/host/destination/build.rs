@@ -16,7 +16,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_relay::mailbox::Order;
-use pmig_runtime::container::created::place_layer;
+use pmig_runtime::created::place_layer;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::namespaces::NamespaceImage;
 use pmig_state::image::tree::Tree;

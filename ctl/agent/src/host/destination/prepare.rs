@@ -27,21 +27,21 @@ use pmig_host::process::cgroup_directory;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_relay::mailbox::Order;
+use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::runtime::Arrival;
-use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::engine::rendezvous::Participant;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::siblings;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
+use pmig_state::prepared_namespaces;
 use pmig_state::resources::container::renumber;
 use pmig_state::resources::homefs;
 use pmig_state::resources::mounts::binds;
-use pmig_state::resources::namespaces::prepare;
-use pmig_state::resources::namespaces::prepare::HostVethMode;
 use pmig_state::resources::netns;
+use pmig_state::resources::netns::prepare::HostVethMode;
 use pmig_state::restorer;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_state::vessels::spawn_options::SpawnOptions;
@@ -176,13 +176,13 @@ fn prepare_namespaces(
     options: &SpawnOptions,
 ) -> Result<Option<PreparedNamespaces>, Failure> {
     let own = match &options.hull {
-        Some(created) => prepare::of_container(tree, created.pid()).map(Some),
+        Some(created) => prepared_namespaces::of_container(tree, created.pid()).map(Some),
         None => {
             let group = options
                 .cgroup
                 .clone()
                 .map_or_else(|| cgroup_directory(std::process::id()), Ok);
-            prepare::make(
+            prepared_namespaces::make(
                 tree,
                 &group.map_err(failure(FailureCode::SystemError))?,
                 HostVethMode::Made,

@@ -5,7 +5,7 @@ use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use pmig_discovery::surroundings;
 use pmig_host::found::Found;
-use pmig_runtime::container;
+use pmig_runtime::lifecycle;
 use pmig_state::image::data;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::tree::Tree;
@@ -35,10 +35,10 @@ pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<F
     let mut found = Vec::new();
     if let Some(image) = &tree.container {
         // The note makes the source offer the container again, without that item.
-        if container::data::archived_root(image)?.is_some() {
-            container::data::archive_root(&mut workload, &mut found);
+        if lifecycle::data::archived_root(image)?.is_some() {
+            lifecycle::data::archive_root(&mut workload, &mut found);
         }
-        container::data::relocate(image, &mut workload)?;
+        lifecycle::data::relocate(image, &mut workload)?;
     }
     let state = machine
         .state_directory()

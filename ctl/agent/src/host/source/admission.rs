@@ -16,7 +16,7 @@ use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
-use pmig_runtime::runtime::RUNTIMES;
+use pmig_runtime::adapters::RUNTIMES;
 use pmig_state::admission::records;
 use pmig_state::compat::vdso;
 use pmig_state::image::capture_mode::CaptureMode;

@@ -15,8 +15,8 @@ use pmig_host::addresses::InterfaceAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
-use pmig_runtime::container::supervisor::LateClients;
-use pmig_runtime::runtime;
+use pmig_runtime::adapters;
+use pmig_runtime::lifecycle::supervisor::LateClients;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_state::image;
@@ -38,7 +38,7 @@ impl HostSource {
         let job = self.machine.job(None, &self.survey, |_| None);
         let mut guards = self.departure.guards.iter_mut();
         if let Err(error) = guards.try_for_each(|guard| guard.commit(&job, &mut supervisor)) {
-            runtime::notify(Event::Thawed, &mut supervisor);
+            adapters::notify(Event::Thawed, &mut supervisor);
             return Err(failure(FailureCode::SystemError)(error));
         }
         if self
@@ -52,7 +52,7 @@ impl HostSource {
         self.undo_log.set_runtime_entries(supervisor.clone());
         let ties = self.machine.transition(self.frozen.migration, Role::Source);
         let recorded = self.record(&ties);
-        runtime::notify(Event::Committing, &mut supervisor);
+        adapters::notify(Event::Committing, &mut supervisor);
         let Frozen {
             mut kernel,
             session,
@@ -62,7 +62,7 @@ impl HostSource {
         if let Err(failure) = recorded.and_then(|()| Ok(kernel.commit(session)?)) {
             self.undo_log.discard();
             ties.after_thaw();
-            runtime::notify(Event::Thawed, &mut supervisor);
+            adapters::notify(Event::Thawed, &mut supervisor);
             return Err(failure);
         }
         let SourceMemory {

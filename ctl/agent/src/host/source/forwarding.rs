@@ -18,7 +18,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_relay::spec::Endpoint;
 use pmig_runtime::container::image::ContainerImage;
-use pmig_runtime::container::ports;
+use pmig_runtime::lifecycle::ports;
 use pmig_runtime::systemd::manager;
 use pmig_state::image::data;
 use pmig_state::image::tree::Tree;

@@ -172,7 +172,7 @@ impl HostMachine {
             }
         }
         pmig_discovery::reconcile_group(&mut all);
-        pmig_discovery::surroundings::join(&mut all);
+        pmig_discovery::join_surroundings(&mut all);
         assign_carriers(&mut Vec::from_iter(
             all.iter_mut().flatten().map(|found| &mut found.workload),
         ))

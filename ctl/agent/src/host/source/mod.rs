@@ -48,7 +48,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_runtime::container::exec;
+use pmig_runtime::lifecycle::exec;
 use pmig_runtime::runtime::Departure;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::checkpoint::file_data::FileSaver;

@@ -14,10 +14,10 @@ use pmig_host::view::on_host;
 use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
-use pmig_runtime::container;
-use pmig_runtime::container::unit::ContainerUnit;
+use pmig_runtime::adapters::RUNTIMES;
+use pmig_runtime::lifecycle;
+use pmig_runtime::lifecycle::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
-use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::triggers;
 use pmig_switchover::Workloads;
 
@@ -116,12 +116,12 @@ impl HostMachine {
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
             (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
                 let has_maintenance = plan.has_maintenance && !plan.options.is_checkpoint;
-                let candidates = container::data::candidates(container, pids[0], has_maintenance)
+                let candidates = lifecycle::data::candidates(container, pids[0], has_maintenance)
                     .map_err(&failed)?;
                 let Some((mut items, notes)) = candidates else {
                     return Ok(None);
                 };
-                let name = container::data::workload_name(&container.image);
+                let name = lifecycle::data::workload_name(&container.image);
                 if moves_units && container.image.engine.user().is_none() {
                     container_unit =
                         Some(ContainerUnit::of(container, &mut items).map_err(&failed)?);
@@ -136,7 +136,7 @@ impl HostMachine {
                         discovery.found.extend(notes);
                         if has_maintenance {
                             discovery.workload.networks =
-                                container::networks::of(&container.image)?;
+                                lifecycle::data::networks(&container.image)?;
                         }
                         Ok(discovery)
                     },
@@ -180,7 +180,13 @@ impl HostMachine {
             let published = image.map_or(&[][..], |own| &own.ports);
             self.inhabitants()
                 .and_then(|others| {
-                    surroundings::describe(&mut discovery, &pids, published, &others)
+                    surroundings::describe(
+                        &mut discovery.workload,
+                        discovery.references.clone(),
+                        &pids,
+                        published,
+                        &others,
+                    )
                 })
                 .map_err(system_error("its surroundings"))?;
         }

@@ -27,7 +27,7 @@ use pmig_proto::Progress;
 use pmig_proto::Purpose;
 use pmig_proto::Wanted;
 use pmig_replica::Round;
-use pmig_runtime::container::ownership::LeavingContainer;
+use pmig_runtime::lifecycle::ownership::LeavingContainer;
 use pmig_state::resources::container::codec;
 use pmig_switchover::DepartureGuard;
 use pmig_switchover::Handover;

@@ -5,7 +5,7 @@
 
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_relay::program::Spawned;
 use pmig_sys::job;
 use pmig_sys::sync::lock;
@@ -27,7 +27,7 @@ impl Standby {
     /// Returns one that no outage has broken meanwhile.
     pub(crate) fn take_connection(&mut self) -> Option<Box<dyn Connection>> {
         self.connections.retain(|own| {
-            let mut entry = [mailbox::entry(own.socket(), libc::POLLRDHUP)];
+            let mut entry = [poll::entry(own.socket(), libc::POLLRDHUP)];
             job::poll(&mut entry, Some(Duration::ZERO)).is_ok() && entry[0].revents == 0
         });
         self.connections.pop()

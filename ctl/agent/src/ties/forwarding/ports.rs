@@ -12,7 +12,7 @@ use nix::sys::epoll::EpollEvent;
 use nix::sys::epoll::EpollFlags;
 use pmig_discovery::Openings;
 use pmig_proto::Role;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
@@ -124,7 +124,7 @@ impl<'a> PortKeeper<'a> {
         self.openings.keep(published)?;
         if !has_accepted {
             let is_early = self.started_at.elapsed() < EARLY_PERIOD && has_gap;
-            mailbox::wait(
+            poll::wait(
                 &[ready.0.as_fd()],
                 if is_early { EARLY_INTERVAL } else { INTERVAL },
             )?;

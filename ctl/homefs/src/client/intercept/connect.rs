@@ -19,7 +19,7 @@ use nix::fcntl::ResolveFlag;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_sys::net;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -152,7 +152,7 @@ fn wire(theirs: &OwnedFd, kind: i32, asked: &Address, [uid, gid]: [u32; 2]) -> i
         Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
         _ => {}
     }
-    while mailbox::wait(&[listener.as_fd()], LOOPBACK_LIMIT)? {
+    while poll::wait(&[listener.as_fd()], LOOPBACK_LIMIT)? {
         // Any process of this host could have come first.
         let own = net::accept(listener.as_fd())?;
         let is_theirs = match is_tcp {

@@ -7,6 +7,8 @@ use crate::client::callers;
 use crate::client::intercept::connect::loopback;
 use crate::client::intercept::job;
 use crate::client::intercept::job::Holder;
+use crate::client::intercept::known::Known;
+use crate::client::intercept::known::Listeners;
 use crate::client::intercept::spawn;
 use crate::client::intercept::Interceptor;
 use crate::credentials;
@@ -36,23 +38,6 @@ use std::sync::MutexGuard;
 /// The UID and GID that stand for another user in a confined view.
 const OVERFLOW_ID: u32 = 65534;
 
-#[derive(Debug)]
-struct Known {
-    holder: Holder,
-    kind: i32,
-    /// As it is bound.
-    address: Address,
-    /// Where the server listens for it, by the second part of the [`ListenerId`]. A socket file has `None`.
-    at_home: Vec<Option<Address>>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Listeners {
-    all: HashMap<u64, Known>,
-    /// Whether those of the restore have been found.
-    is_complete: bool,
-}
-
 /// Returns what the server is to create for the `mknod` of a task's `bind`. It has to bind a socket of that type at once,
 /// since no socket can be bound to an existing file.
 pub(in crate::client) fn new_socket(tid: u32, mode: u32) -> io::Result<New> {
@@ -77,14 +62,6 @@ fn loopbacks(socket: &OwnedFd, address: SocketAddr) -> io::Result<Vec<SocketAddr
         && net::number_option(socket.as_fd(), (libc::SOL_IPV6, libc::IPV6_V6ONLY))? == 0;
     let second = is_dual.then(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()));
     Ok(loopback(address).into_iter().chain(second).collect())
-}
-
-impl Known {
-    fn accepts(&self, address: &Address) -> bool {
-        let is_any = matches!((&self.address, address), (Address::Tcp(own), Address::Tcp(asked))
-            if own.ip().is_unspecified() && own.port() == asked.port() && asked.is_ipv4() && own.is_ipv4());
-        is_any || self.at_home.iter().flatten().any(|own| own == address)
-    }
 }
 
 impl Interceptor {

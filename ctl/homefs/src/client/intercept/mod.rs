@@ -11,17 +11,18 @@
 mod connect;
 mod files;
 mod job;
+pub(crate) mod known;
 pub(super) mod listeners;
 mod overlays;
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;
 use crate::client::intercept::job::Job;
-use crate::client::intercept::listeners::Listeners;
+use crate::client::intercept::known::Listeners;
 use crate::client::intercept::overlays::Overlays;
-use crate::client::queue::Sender;
-use crate::client::Answered;
-use crate::client::Client;
+use crate::client::state::Answered;
+use crate::client::state::Client;
+use crate::client::state::Sender;
 use crate::protocol::Context;
 use crate::protocol::Outcome;
 use crate::protocol::Request;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tells the agent of the failed writes that a client has not heard of. They may have returned to their tasks.
 
+use crate::paths;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::server::tracker::Tracker;
-use crate::store::paths;
 use pmig_relay::mailbox;
 use pmig_relay::stream::Stream;
 use std::collections::HashMap;

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the requests of a session to its workers, and takes their results.
 
+use crate::automount;
 use crate::credentials;
+use crate::paths::Inode;
 use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
-use crate::server::automount;
 use crate::server::grants::Grants;
 use crate::server::lanes::Call;
 use crate::server::lanes::Lane;
@@ -19,7 +20,6 @@ use crate::server::operation::Operation;
 use crate::server::session::Session;
 use crate::server::workers::Workers;
 use crate::store;
-use crate::store::paths::Inode;
 use crate::store::Done;
 use crate::store::Store;
 use nix::errno::Errno;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds deadlocks of POSIX locks. The kernel cannot: here they are OFD locks, and nobody waits for them in it.
 
+use crate::paths::Inode;
 use crate::protocol::Lock;
+use crate::protocol::SessionId;
 use crate::store::locks::held;
 use crate::store::locks::Locks;
 use crate::store::locks::END;
-use crate::store::paths::Inode;
-use crate::store::SessionId;
 use pmig_relay::files::LockRange;
 use pmig_sys::procfs;
 use std::collections::HashSet;

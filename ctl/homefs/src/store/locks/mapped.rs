@@ -5,6 +5,8 @@
 //! POSIX locks. So once a client writes back a page while it holds such a lock, the server locks the whole file until the
 //! client holds none. Meanwhile the client's owners lock a memfd instead, where they still exclude each other.
 
+use crate::paths;
+use crate::paths::Inode;
 use crate::store::locks::conflict;
 use crate::store::locks::held;
 use crate::store::locks::raw;
@@ -12,8 +14,6 @@ use crate::store::locks::Holder;
 use crate::store::locks::Key;
 use crate::store::locks::Locks;
 use crate::store::locks::END;
-use crate::store::paths;
-use crate::store::paths::Inode;
 use nix::errno::Errno;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;

@@ -12,14 +12,14 @@ pub(super) mod deadlock;
 mod mapped;
 
 use crate::credentials;
+use crate::paths;
+use crate::paths::Inode;
 use crate::protocol::Handle;
 use crate::protocol::Lock;
 use crate::protocol::LockAction;
 use crate::protocol::Outcome;
+use crate::protocol::SessionId;
 use crate::store::locks::mapped::Mapped;
-use crate::store::paths;
-use crate::store::paths::Inode;
-use crate::store::SessionId;
 use nix::errno::Errno;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;

@@ -8,7 +8,8 @@ use crate::memory::staging::mappings::Kept;
 use crate::memory::staging::mappings::PROTECTION;
 use crate::memory::staging::stale;
 use crate::resources::mm;
-use crate::resources::mm::advice::advise;
+use crate::vessels::advice::advise;
+use crate::vessels::maps;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
@@ -118,7 +119,7 @@ pub(crate) fn merge(
         if split.is_empty() {
             break;
         }
-        let actual = mm::maps::ranges(vessel)?;
+        let actual = maps::ranges(vessel)?;
         split.retain(|vma| is_assembled(vma, &actual));
         for vma in &split {
             let mut parts: Vec<_> = ranges::clip(&actual, &Image::range(vma)).collect();

@@ -151,7 +151,7 @@ fn ids(tree: &Tree) -> BTreeSet<Id> {
 mod tests {
     use super::*;
     use crate::image::ties::TiesImage;
-    use pmig_relay::channel::Flow;
+    use pmig_relay::flow::Flow;
     use pmig_relay::spec::ChannelSpec;
 
     #[test]

@@ -9,13 +9,13 @@ use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
 use crate::image::homefs::KINDS;
+use crate::image::mounts::Xattr;
 use crate::image::tree::Tree;
 use crate::resources::accounts::image::Accounts;
 use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
-use crate::resources::mounts;
 use pmig_host::paths::path_of;
 use pmig_relay::spec::Endpoint;
 use pmig_runtime::systemd::manager;
@@ -225,7 +225,9 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
             attribute.value.as_deref_mut().unwrap_or_default(),
         );
     }
-    mounts::xattrs::renumber(tree, map);
+    for xattr in tree.parts.get_mut::<Vec<Xattr>>() {
+        map.xattr(xattr.name.as_bytes(), &mut xattr.value);
+    }
     for (spec, _) in tree
         .ties
         .image

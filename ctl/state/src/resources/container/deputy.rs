@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Leaves a [deputy container](pmig_runtime::container::attach) for a client that stays attached.
+//! Leaves a [deputy container](pmig_runtime::lifecycle::attach) for a client that stays attached.
 
 use crate::vessels::abi::DEPUTY_NAME;
 use crate::vessels::spawn;
-use pmig_runtime::container::attach::Deputy;
+use pmig_runtime::lifecycle::attach::Deputy;
 use pmig_runtime::runtime::Entries;
 use pmig_sys::kernel::Kernel;
 use std::io;

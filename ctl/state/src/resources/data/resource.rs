@@ -7,7 +7,7 @@ use crate::image::records::charge;
 use crate::image::records::parse;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
-use pmig_runtime::container::data::workload_name;
+use pmig_runtime::lifecycle::data::workload_name;
 use pmig_wire::filesync;
 use pmig_wire::record::Reader;
 use std::path::Component;

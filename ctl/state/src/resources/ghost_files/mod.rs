@@ -9,6 +9,7 @@ pub mod check;
 pub mod codec;
 pub mod nodes;
 pub mod pending_file;
+pub mod precopied_shmem;
 pub mod removed_directories;
 pub mod resource;
 pub mod restore;

@@ -11,6 +11,9 @@ use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::Call;
 use crate::vessels::syscall_list::List;
+use libc::MFD_EXEC;
+use libc::MFD_NOEXEC_SEAL;
+use pmig_core::admission::MEMFD;
 use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_host::error::VesselError;
 use pmig_sys::procfs;
@@ -151,4 +154,16 @@ pub(crate) fn node(
             result => return Err(VesselError::call(what, result)),
         }
     }
+}
+
+pub(crate) const SEAL_EXEC: u32 = 0x20;
+
+/// Returns the name and the flags that create a memfd which can get `seals`.
+pub(crate) fn memfd_arguments(of: &OpenFile, seals: u32) -> (&[u8], u32) {
+    let how = match (of.file.mode.get() & 0o111 != 0, seals & SEAL_EXEC != 0) {
+        (false, true) => MFD_NOEXEC_SEAL,
+        _ => MFD_EXEC,
+    };
+    let name = of.path.strip_prefix(MEMFD).unwrap_or_default();
+    (name, how | libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING)
 }

@@ -9,24 +9,23 @@ use crate::resources::ghost_files::nodes::candidate;
 use crate::resources::ghost_files::nodes::close;
 use crate::resources::ghost_files::nodes::directory;
 use crate::resources::ghost_files::nodes::huge_flags;
+use crate::resources::ghost_files::nodes::memfd_arguments;
 use crate::resources::ghost_files::nodes::proc_fd_link;
 use crate::resources::ghost_files::nodes::settle;
 use crate::resources::ghost_files::nodes::unsupported;
 use crate::resources::ghost_files::nodes::NAMES;
+use crate::resources::ghost_files::nodes::SEAL_EXEC;
 use crate::resources::ghost_files::pending_file::seals_late;
 use crate::resources::ghost_files::pending_file::PendingFile;
 use crate::resources::ghost_files::pending_file::PendingFiles;
+use crate::resources::ghost_files::precopied_shmem;
 use crate::resources::ghost_files::removed_directories;
-use crate::resources::mm::precopied_shmem;
 use crate::vessels::opener;
 use crate::vessels::opener::access;
 use crate::vessels::opener::status_flags;
 use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
-use libc::MFD_EXEC;
-use libc::MFD_NOEXEC_SEAL;
-use pmig_core::admission::MEMFD;
 use pmig_host::error::VesselError;
 use pmig_host::paths::split;
 use pmig_sys::file;
@@ -40,7 +39,6 @@ use pmig_wire::mm::vma;
 use std::fs::File;
 use std::os::fd::AsFd;
 
-pub(crate) const SEAL_EXEC: u32 = 0x20;
 /// `O_TMPFILE`, which includes `O_DIRECTORY`.
 const TMPFILE: i32 = libc::O_TMPFILE;
 
@@ -101,16 +99,6 @@ fn master(
     let made = PendingFile::new(File::from(copy), restorer.tree, of, contents);
     made.extend_to_size()?;
     Ok(made)
-}
-
-/// Returns the name and the flags that create a memfd which can get `seals`.
-pub(crate) fn memfd_arguments(of: &OpenFile, seals: u32) -> (&[u8], u32) {
-    let how = match (of.file.mode.get() & 0o111 != 0, seals & SEAL_EXEC != 0) {
-        (false, true) => MFD_NOEXEC_SEAL,
-        _ => MFD_EXEC,
-    };
-    let name = of.path.strip_prefix(MEMFD).unwrap_or_default();
-    (name, how | libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING)
 }
 
 fn memfd(

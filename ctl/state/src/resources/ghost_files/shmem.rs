@@ -5,7 +5,7 @@ use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::hugetlb::HugetlbImage;
 use crate::resources::ghost_files::nodes::huge_flags;
-use crate::resources::mm::precopied_shmem;
+use crate::resources::ghost_files::precopied_shmem;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;

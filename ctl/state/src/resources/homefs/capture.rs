@@ -3,12 +3,12 @@
 
 use crate::error::io;
 use crate::error::CaptureError;
+use crate::files::host_path::host_path;
 use crate::image::file::OpenFile;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::KINDS;
 use crate::image::tree::Tree;
 use crate::resources::homefs::locks::Reference;
-use crate::resources::mounts::capture::host_path;
 use crate::resources::shares::table;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;

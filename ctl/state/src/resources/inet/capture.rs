@@ -25,7 +25,7 @@ use pmig_host::addresses;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_host::process_tree::below;
 use pmig_host::view;
-use pmig_runtime::runtime;
+use pmig_runtime::adapters;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::inet;
@@ -180,7 +180,7 @@ pub fn migrating_addresses(
         // The engine may hold these ports bound to reserve them.
         let others = listed()?.into_iter().map(|one| one.end);
         let others = others.filter(|end| !ports.contains(end));
-        let others = others.chain(id.map_or(Ok(Vec::new()), runtime::published_by_others)?);
+        let others = others.chain(id.map_or(Ok(Vec::new()), adapters::published_by_others)?);
         let others = others.map(|end| end.ip()).collect();
         select_addresses(&here, wanted, &used, &others, OUTSIDE)
     });

@@ -125,7 +125,7 @@ pub(crate) fn take(
             }
             last.datagrams.push((*datagram, bytes.to_vec()));
         }
-        _ => return sockopt::codec::take(&mut last.options, id, record),
+        _ => return wrong("it is no record of an IP socket"),
     }
     Ok(())
 }

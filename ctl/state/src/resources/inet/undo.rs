@@ -1,56 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Assigns and removes the IP addresses and conntrack NAT entries of an undo log.
 
+use crate::undo_log::network::remove_addresses;
 use crate::undo_log::network::NatMapping;
 use crate::undo_log::UndoLog;
 use pmig_host::addresses;
-use pmig_host::addresses::InterfaceAddress;
 use pmig_host::error::VesselError;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
 use std::collections::BTreeSet;
 use std::io;
-
-/// Removes addresses from this host, without losing others.
-pub(crate) fn remove_addresses(all: &[InterfaceAddress]) {
-    if all.is_empty() {
-        return;
-    }
-    let done = setns::outside(|| {
-        remove_addresses_here(all);
-        Ok(())
-    });
-    if let Err(error) = done {
-        tracing::error!(%error, "cannot remove migrated addresses");
-    }
-}
-
-fn remove_addresses_here(all: &[InterfaceAddress]) {
-    let before = addresses::all().unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot list the addresses; removing the migrated ones anyway");
-        all.to_vec()
-    });
-    let is_in = |list: &[InterfaceAddress], one: &InterfaceAddress| {
-        let mut list = list.iter();
-        list.any(|own| (own.address, own.interface) == (one.address, one.interface))
-    };
-    for one in all.iter().filter(|one| is_in(&before, one)) {
-        if let Err(error) = addresses::remove(one) {
-            tracing::error!(%error, address = %one.address, "cannot remove a migrated address");
-        }
-    }
-    // Removing a primary address also removes its secondaries, unless `promote_secondaries` is set
-    // (net/ipv4/devinet.c).
-    let Ok(now) = addresses::all() else { return };
-    for one in before
-        .iter()
-        .filter(|one| !is_in(&now, one) && !is_in(all, one))
-    {
-        if let Err(error) = addresses::add(one) {
-            tracing::error!(%error, address = %one.address, "cannot restore a secondary address");
-        }
-    }
-}
 
 impl UndoLog {
     /// Assigns the arriving addresses and creates their conntrack NAT entries. Neighbours learn of them only from

@@ -11,7 +11,8 @@ use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::events;
-use crate::resources::mm;
+use crate::vessels::advice;
+use crate::vessels::maps;
 use crate::vessels::opener;
 use crate::vessels::opener::status_flags;
 use crate::vessels::syscall_list::args;
@@ -501,7 +502,7 @@ pub(crate) fn map(vessel: &Vessel, image: &Image, store: &FdStore) -> Result<(),
             object: format!("a mapping of an io_uring at {:x}", wanted.start),
         };
         let mapping = to_mmap(one.flags.get()).map_err(unsupported)?;
-        let used = mm::maps::ranges(vessel)?;
+        let used = maps::ranges(vessel)?;
         let gaps_to_fill = gaps_to_fill(&used, &wanted, size);
         let mut list = List::new();
         let how = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE;
@@ -530,7 +531,7 @@ pub(crate) fn map(vessel: &Vessel, image: &Image, store: &FdStore) -> Result<(),
             let arguments = args![gap.start, gap.end - gap.start];
             list.call("unmap a reservation", libc::SYS_munmap, arguments);
         }
-        mm::advice::advise(&mut list, one);
+        advice::advise(&mut list, one);
         vessel.run_long(list)?;
     }
     Ok(())

@@ -6,11 +6,8 @@
 //! keys that the program has freed. It then assigns them, lets the kernel take its execute-only key, and frees the
 //! rest. Guards and keys are set once all processes exist, so that no child inherits them.
 
-pub mod advice;
 pub mod guard_regions;
-pub mod maps;
 pub mod pkeys;
-pub mod precopied_shmem;
 pub mod resource;
 pub mod restore;
 pub mod validate;

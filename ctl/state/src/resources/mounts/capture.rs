@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
+use crate::files::host_path::host_path;
 use crate::image::data;
 use crate::image::mounts::MountPoint;
 use crate::image::mounts::RAMFS;
@@ -537,29 +538,6 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
             (kind, _) => (MountSource::Other, kind.as_bytes().to_vec()),
         },
     }
-}
-
-/// Returns the path under which the root of mount `one` is visible among the mounts `own`.
-pub(crate) fn host_path(one: &MountInfo, own: &[MountInfo]) -> Option<Vec<u8>> {
-    let joined = |directory: &[u8], rest: &[u8]| match (directory, rest) {
-        (_, b"" | b"/") => directory.to_vec(),
-        (b"/", rest) => rest.to_vec(),
-        _ => [directory, rest].concat(),
-    };
-    own.iter().find_map(|host| {
-        if host.device != one.device || !is_below(&one.root, &host.root) {
-            return None;
-        }
-        let rest = match host.root.as_slice() {
-            b"/" => &one.root[..],
-            root => one.root.strip_prefix(root)?,
-        };
-        let path = joined(&host.point, rest);
-        // No other mount may cover that path.
-        let around = own.iter().filter(|other| is_below(&path, &other.point));
-        let nearest = around.max_by_key(|other| other.point.len())?;
-        (nearest.id == host.id).then_some(path)
-    })
 }
 
 #[cfg(test)]

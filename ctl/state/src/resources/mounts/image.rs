@@ -4,6 +4,7 @@
 use pmig_wire::mount::MountNode;
 use pmig_wire::mount::MountSource;
 use pmig_wire::mount::NODE_GONE;
+use std::ffi::CString;
 
 /// Device nodes that a peer may request, as (major, minor): whiteout, null, zero, full, random, urandom, tty, ptmx.
 /// Opening them grants no privilege.
@@ -78,4 +79,11 @@ impl MountPoint {
         let is_it = self.source == MountSource::Processes;
         is_it.then_some((init.parse().ok()?, options))
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Xattr {
+    pub(crate) path: Vec<u8>,
+    pub(crate) name: CString,
+    pub(crate) value: Vec<u8>,
 }

@@ -6,6 +6,7 @@ use crate::error;
 use crate::files::xattrs::belongs_to_file;
 use crate::image::limits::MAX_FILES;
 use crate::image::mounts::Node;
+use crate::image::mounts::Xattr;
 use crate::image::references::invalid;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
@@ -15,7 +16,6 @@ use nix::fcntl::AT_FDCWD;
 use pmig_host::paths::path_of;
 use pmig_host::view::is_covered;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::id_map::IdMap;
 use pmig_sys::procfs;
 use pmig_sys::selinux;
 use pmig_sys::xattr;
@@ -26,22 +26,8 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsRawFd;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Xattr {
-    path: Vec<u8>,
-    name: CString,
-    value: Vec<u8>,
-}
-
 fn all(tree: &Tree) -> &[Xattr] {
     tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
-}
-
-/// Translates the IDs in the ACLs.
-pub(crate) fn renumber(tree: &mut Tree, map: &IdMap) {
-    for xattr in tree.parts.get_mut::<Vec<Xattr>>() {
-        map.xattr(xattr.name.as_bytes(), &mut xattr.value);
-    }
 }
 
 /// Returns the path of the first node that has any.

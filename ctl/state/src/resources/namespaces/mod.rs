@@ -13,8 +13,6 @@
 pub mod capture;
 pub mod census;
 pub mod codec;
-pub mod prepare;
 pub mod resource;
 pub mod restore;
-pub mod sysctls;
 pub(crate) mod users;

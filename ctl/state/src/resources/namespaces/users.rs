@@ -111,7 +111,7 @@ pub(crate) fn require_owner_of_all(tree: &Tree, pid: u32) -> io::Result<()> {
 }
 
 /// Fails unless the engine has given the placeholder `pid` the ID maps of the tree, whose IDs are the host's.
-pub(super) fn require_same_maps(tree: &Tree, pid: u32) -> io::Result<()> {
+pub(crate) fn require_same_maps(tree: &Tree, pid: u32) -> io::Result<()> {
     let pidfd = process::pidfd_open(pid)?;
     require_owner_of_all(tree, pid)?;
     // A vessel of another restore is in his other namespaces, with the host's maps.

@@ -5,6 +5,7 @@
 use crate::engine::cause;
 use crate::engine::cause::Cause;
 use crate::files::held;
+use crate::files::host_path::host_path;
 use crate::image::file::OpenFile;
 use crate::image::mounts::MountPoint;
 use crate::image::nested_namespaces::numbers;
@@ -252,7 +253,7 @@ fn translate_path(path: &[u8], theirs: &[MountInfo], own: &[MountInfo]) -> Optio
         root: if root.is_empty() { b"/".to_vec() } else { root },
         ..nearest.clone()
     };
-    mounts::capture::host_path(&file, own)
+    host_path(&file, own)
 }
 
 #[cfg(test)]

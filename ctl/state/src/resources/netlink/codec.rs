@@ -19,19 +19,13 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 
-/// Decodes a socket, or an option of the preceding socket.
+/// Decodes a socket.
 pub(crate) fn take(
     tree: &mut Tree,
     size: &mut usize,
     record: &Record<'_>,
 ) -> Result<(), ImageError> {
     charge(size, MAX_PIPE_BYTES, record)?;
-    if record.kind == Kind::SocketOption {
-        let Some(last) = tree.netlink_sockets.last_mut() else {
-            return Err(ImageError::Missing(Kind::NetlinkSocket));
-        };
-        return sockopt::codec::take(&mut last.options, last.socket.socket, record);
-    }
     let (socket, _) = record.parse().map_err(ImageError::Decode)?;
     if tree.netlink_sockets.len() >= MAX_FILES {
         return Err(ImageError::TooMany(record.kind));

@@ -7,13 +7,13 @@ use crate::image::namespaces::is_sparse_sysctl;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::NETWORK_SYSCTLS;
 use crate::image::namespaces::SPARSE_SYSCTLS;
-use crate::resources::namespaces;
-use crate::resources::namespaces::prepare::HostVethMode;
-use crate::resources::namespaces::sysctls::settings;
+use crate::resources::netns;
 use crate::resources::netns::configuration;
 use crate::resources::netns::configuration::NetnsConfig;
 use crate::resources::netns::devices;
 use crate::resources::netns::devices::Device;
+use crate::resources::netns::prepare::HostVethMode;
+use crate::sysctls::settings;
 use nix::sched::CloneFlags;
 use pmig_sys::setns;
 use pmig_sys::sync::lock;
@@ -44,7 +44,7 @@ fn changed_sysctls() -> io::Result<Vec<(String, String)>> {
     let mut found = read()?;
     found.retain(|(name, _)| is_sparse_sysctl(name));
     if !found.is_empty() {
-        let defaults = setns::within(namespaces::prepare::scratch_network()?.as_fd(), read)?;
+        let defaults = setns::within(netns::prepare::scratch_network()?.as_fd(), read)?;
         found.retain(|sysctl| !defaults.contains(sysctl));
     }
     Ok(found)
@@ -162,7 +162,7 @@ fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> Result<NamespaceIm
         };
         Cause::new(text, REMEDY)
     };
-    let (_, copy) = namespaces::prepare::network(&image, HostVethMode::Trial).map_err(failed)?;
+    let (_, copy) = netns::prepare::network(&image, HostVethMode::Trial).map_err(failed)?;
     let copy = NetnsState::of(copy.as_fd(), false)?;
     let Some(difference) = inside.difference(&copy) else {
         return Ok(image);
@@ -193,7 +193,7 @@ mod tests {
             ],
             ..NamespaceImage::default()
         };
-        let (_, network) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
+        let (_, network) = netns::prepare::network(&image, HostVethMode::Trial)?;
         let mut captured = NetnsState::of(network.as_fd(), true)?.settings;
         captured.retain(|(name, _)| is_sparse_sysctl(name));
         assert_eq!(captured, image.settings);

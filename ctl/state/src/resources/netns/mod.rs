@@ -12,5 +12,6 @@ pub mod codec;
 pub mod configuration;
 pub mod devices;
 pub mod nftables;
+pub mod prepare;
 pub mod resource;
 mod undo;

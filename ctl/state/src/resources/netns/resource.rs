@@ -4,17 +4,14 @@
 use crate::engine::prelude::*;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::namespaces::NamespaceImage;
-use crate::resources::namespaces;
 use crate::resources::netns;
-use crate::resources::tun;
 
 pub(crate) struct NetnsResource;
 
 impl Resource for NetnsResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::NetworkDevice, Kind::NetworkSetup],
-            decode,
+            // `tun` decodes its records, since it has the same ones.
             encode: netns::codec::encode,
             validate: netns::codec::validate,
             ..Codec::NONE
@@ -35,23 +32,15 @@ impl Resource for NetnsResource {
         &[
             CheckHost(|tree, check| {
                 if check.mode == CaptureMode::Running {
-                    namespaces::prepare::check_sysctls(tree, &mut check.report);
+                    netns::prepare::check_sysctls(tree, &mut check.report);
                 }
             }),
             UndoHandOver(|tree, _, log| {
                 if !tree.has_engines_network() {
-                    log.plugs = namespaces::prepare::plugs(tree)?;
+                    log.plugs = netns::prepare::plugs(tree)?;
                 }
                 Ok(())
             }),
         ]
-    }
-}
-
-fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    // The records of a network namespace precede those of TUN devices.
-    match tree.tuns.is_empty() {
-        true => netns::codec::take(tree, record),
-        false => tun::codec::take(tree, record),
     }
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Attaches and removes the host ends of an undo log.
 
-use crate::resources::inet::undo::remove_addresses;
 use crate::resources::netns::devices;
+use crate::undo_log::network::remove_addresses;
 use crate::undo_log::UndoLog;
 use nix::sched::CloneFlags;
 use pmig_host::error::VesselError;

@@ -21,30 +21,22 @@ use std::collections::HashSet;
 const MAX_MEMBERSHIPS: usize = 64;
 const MAX_COUNT: u32 = 16;
 
-/// Decodes a socket, or an option or membership of the preceding socket.
+/// Decodes a socket, or a membership of the preceding socket.
 pub(crate) fn take(
     tree: &mut Tree,
     size: &mut usize,
     record: &Record<'_>,
 ) -> Result<(), ImageError> {
     charge(size, MAX_PIPE_BYTES, record)?;
-    let last = tree.packet_sockets.last_mut();
-    let missing = ImageError::Missing(Kind::PacketSocket);
-    match record.kind {
-        Kind::SocketOption => {
-            let last = last.ok_or(missing)?;
-            return sockopt::codec::take(&mut last.options, last.socket.socket, record);
+    if record.kind == Kind::PacketMembership {
+        let last = tree.packet_sockets.last_mut();
+        let last = last.ok_or(ImageError::Missing(Kind::PacketSocket))?;
+        let (one, _): (&PacketMembership, _) = record.parse().map_err(ImageError::Decode)?;
+        if one.socket != last.socket.socket || last.memberships.len() >= MAX_MEMBERSHIPS {
+            return Err(ImageError::TooMany(record.kind));
         }
-        Kind::PacketMembership => {
-            let last = last.ok_or(missing)?;
-            let (one, _): (&PacketMembership, _) = record.parse().map_err(ImageError::Decode)?;
-            if one.socket != last.socket.socket || last.memberships.len() >= MAX_MEMBERSHIPS {
-                return Err(ImageError::TooMany(record.kind));
-            }
-            last.memberships.push(*one);
-            return Ok(());
-        }
-        _ => {}
+        last.memberships.push(*one);
+        return Ok(());
     }
     let (socket, _) = record.parse().map_err(ImageError::Decode)?;
     if tree.packet_sockets.len() >= MAX_FILES {

@@ -12,7 +12,7 @@ use crate::vessels::syscall_list;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use pmig_host::error::VesselError;
-use pmig_runtime::container::created::CreatedContainer;
+use pmig_runtime::created::CreatedContainer;
 use pmig_sys::file;
 use pmig_sys::procfs;
 use pmig_wire::file::open;

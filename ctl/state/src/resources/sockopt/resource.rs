@@ -3,9 +3,8 @@
 //! encode and restore the options.
 
 use crate::engine::prelude::*;
-use crate::resources::inet;
-use crate::resources::netlink;
-use crate::resources::packet;
+use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::records::charge;
 use crate::resources::sockopt;
 
 pub(crate) struct SockoptResource;
@@ -41,14 +40,17 @@ impl Resource for SockoptResource {
     }
 }
 
+/// Options belong to the last socket; IP sockets are encoded first, packet sockets last.
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    let size = counts.of(Kind::InetSocket);
-    // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
-    if !tree.packet_sockets.is_empty() {
-        packet::codec::take(tree, size, record)
-    } else if !tree.netlink_sockets.is_empty() {
-        netlink::codec::take(tree, size, record)
+    charge(counts.of(Kind::InetSocket), MAX_PIPE_BYTES, record)?;
+    let (options, socket) = if let Some(last) = tree.packet_sockets.last_mut() {
+        (&mut last.options, last.socket.socket)
+    } else if let Some(last) = tree.netlink_sockets.last_mut() {
+        (&mut last.options, last.socket.socket)
+    } else if let Some(last) = tree.inet_sockets.last_mut() {
+        (&mut last.options, last.socket.socket)
     } else {
-        inet::codec::take(tree, size, record)
-    }
+        return Err(ImageError::Missing(Kind::InetSocket));
+    };
+    sockopt::codec::take(options, socket, record)
 }

@@ -4,10 +4,10 @@
 use crate::engine::fdstore::FileRestorer;
 use crate::image::tree::Tree;
 use crate::resources::syslog::codec::endpoint;
-use crate::resources::unix::address::address;
 use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
+use crate::vessels::unix_address::address;
 use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
 use pmig_host::report::Report;

@@ -11,8 +11,8 @@ use crate::image::sysv::Semaphores;
 use crate::image::sysv::Undo;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files::nodes::huge_flags;
-use crate::resources::mm;
-use crate::resources::mm::precopied_shmem::PrecopiedShmem;
+use crate::resources::ghost_files::precopied_shmem::PrecopiedShmem;
+use crate::vessels::advice;
 use crate::vessels::cleanup_list::CleanupList;
 use crate::vessels::cleanup_list::HostObject;
 use crate::vessels::syscall_list::args;
@@ -420,7 +420,7 @@ fn attach_one(vessel: &Vessel, parts: &[&Vma], id: u32, size: u64) -> Result<(),
         }
         let arguments = args![one.start.get(), length(one), prot];
         list.call("protect shared memory", libc::SYS_mprotect, arguments);
-        mm::advice::advise(&mut list, one);
+        advice::advise(&mut list, one);
     }
     vessel.run(&list)?;
     Ok(())

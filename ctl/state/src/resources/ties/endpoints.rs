@@ -71,7 +71,7 @@ impl Ends {
         }
     }
 
-    /// See [`pmig_relay::spec::ProxySetup::identities`].
+    /// See [`pmig_relay::setup::ProxySetup::identities`].
     pub(super) fn identity(&self, endpoint: &Endpoint) -> io::Result<u64> {
         match endpoint.is_terminal() {
             true => terminal::device(self.process.as_fd()).map(u64::from),

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of a tree's ties.
 
+use pmig_relay::setup::Job;
+use pmig_relay::setup::RelayState;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;
-use pmig_relay::spec::Job;
-use pmig_relay::spec::RelayState;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::ties::Ties;

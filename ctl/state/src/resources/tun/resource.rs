@@ -4,6 +4,7 @@
 use crate::engine::prelude::*;
 use crate::image::references::require_records;
 use crate::image::tun::TunImage;
+use crate::resources::netns;
 use crate::resources::tun;
 
 pub(crate) struct TunResource;
@@ -11,8 +12,12 @@ pub(crate) struct TunResource;
 impl Resource for TunResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::Tun],
-            decode: |tree, _, record| tun::codec::take(tree, record),
+            kinds: &[Kind::Tun, Kind::NetworkDevice, Kind::NetworkSetup],
+            decode: |tree, _, record| match record.kind != Kind::Tun && tree.tuns.is_empty() {
+                // The devices of a network namespace have the same records, and come first.
+                true => netns::codec::take(tree, record),
+                false => tun::codec::take(tree, record),
+            },
             encode: tun::codec::encode,
             validate: tun::codec::validate,
             require_complete,

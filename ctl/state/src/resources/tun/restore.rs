@@ -6,9 +6,9 @@ use crate::engine::fdstore::FileRestorer;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::image::tun::TunImage;
-use crate::resources::namespaces;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
+use crate::sysctls;
 use crate::vessels::opener::access;
 use crate::vessels::opener::status_flags;
 use crate::vessels::syscall_list::args;
@@ -88,11 +88,11 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
 fn set_up(device: &NetworkDevice, one: &TunImage) -> io::Result<()> {
     setns::outside(|| {
         let name = names::escape(device_name(&device.name));
-        namespaces::prepare::identify(&name, &one.settings)?;
+        sysctls::identify(&name, &one.settings)?;
         let index = devices::adjust(device)?;
         devices::start(device, index)?;
         configuration::give(index, &one.setup)?;
-        namespaces::prepare::settle(&one.settings)
+        sysctls::settle(&one.settings)
     })
 }
 

@@ -6,7 +6,6 @@
 //! the file of a bound socket.
 
 pub mod abstract_names;
-pub mod address;
 pub mod capture;
 pub mod codec;
 mod exchange;

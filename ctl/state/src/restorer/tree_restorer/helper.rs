@@ -4,13 +4,13 @@
 use crate::engine::fdstore::FdStore;
 use crate::engine::needs::Needs;
 use crate::image::tree::Tree;
+use crate::memory::staged::StagedMemory;
 use crate::registry;
 use crate::registry::stage;
 use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::resources::threads;
 use crate::restorer::tree_restorer::index_of_init;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
-use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::EXIT_TIMEOUT;
 use crate::vessels::clone_flags;

@@ -26,6 +26,7 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::memory::contents;
+use crate::memory::staged::StagedMemory;
 use crate::parallel;
 use crate::registry;
 use crate::registry::stage;
@@ -35,8 +36,6 @@ use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::restorer::open_files;
 use crate::restorer::prebuild::forks;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
-use crate::restorer::tree_restorer::precopied::StagedMemory;
-use crate::restorer::tree_restorer::sharing::Sharing;
 use crate::undo_log::UndoLog;
 use crate::vessels::abi;
 use crate::vessels::control::Control;
@@ -565,4 +564,13 @@ impl Drop for TreeRestorer {
             self.clear();
         }
     }
+}
+
+/// What [`TreeRestorer::share_memory`] is at.
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Sharing {
+    #[default]
+    Structures,
+    FdTables,
+    Installed,
 }

@@ -3,33 +3,9 @@
 
 use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
-use crate::memory::staging::vessels::StagingVessels;
-use crate::resources::mm::precopied_shmem::PrecopiedShmem;
+use crate::memory::staged::StagedMemory;
 use crate::restorer::tree_restorer::TreeRestorer;
 use pmig_host::error::VesselError;
-
-/// Memory that pre-copy has put in place. A restorer that replaces another takes it over.
-#[derive(Debug, Default)]
-pub struct StagedMemory {
-    /// The private memory, if any is staged.
-    pub vessels: Option<StagingVessels>,
-    /// The shared memory.
-    pub shmem: PrecopiedShmem,
-}
-
-impl StagedMemory {
-    /// Returns whether it has the private memory of the process with this PID on the source.
-    pub fn holds(&self, pid: u32) -> bool {
-        self.vessels
-            .as_ref()
-            .is_some_and(|vessels| vessels.holds(pid))
-    }
-
-    /// Returns whether another restorer can still take all of it over.
-    pub fn is_intact(&self) -> bool {
-        !self.vessels.as_ref().is_some_and(StagingVessels::has_given)
-    }
-}
 
 impl TreeRestorer {
     /// Returns the staged memory.

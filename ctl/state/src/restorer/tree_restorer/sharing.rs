@@ -7,6 +7,7 @@ use crate::registry::stage;
 use crate::resources::fdtable;
 use crate::resources::locks;
 use crate::resources::mempolicy;
+use crate::restorer::tree_restorer::Sharing;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::fork_planner::model::PlanProcess;
 use crate::vessels::vessel::Vessel;
@@ -15,15 +16,6 @@ use pmig_sys::procfs::tasks;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
 use std::io;
-
-/// What [`TreeRestorer::share_memory`] is at.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) enum Sharing {
-    #[default]
-    Structures,
-    FdTables,
-    Installed,
-}
 
 impl TreeRestorer {
     /// Returns records that the module must get before the next call: they make tasks share their memory, `fs_struct` and

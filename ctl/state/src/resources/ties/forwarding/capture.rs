@@ -27,7 +27,7 @@ use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_host::view;
 use pmig_proto::HomeMode;
-use pmig_relay::channel::Flow;
+use pmig_relay::flow::Flow;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Forwarded;

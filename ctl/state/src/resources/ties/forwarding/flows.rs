@@ -9,7 +9,7 @@ use crate::resources::ties::forwarding::port::Port;
 use nix::sched::CloneFlags;
 use nix::sys::stat::fstat;
 use pmig_proto::Target;
-use pmig_relay::mailbox;
+use pmig_relay::poll;
 use pmig_relay::proxy::network;
 use pmig_sys::job;
 use pmig_sys::net;
@@ -128,11 +128,11 @@ impl Flows {
         other: BorrowedFd<'_>,
         limit: Duration,
     ) -> io::Result<(Vec<Datagram>, bool)> {
-        let mut entries = vec![mailbox::entry(other, libc::POLLIN)];
+        let mut entries = vec![poll::entry(other, libc::POLLIN)];
         entries.extend(
             self.sockets
                 .iter()
-                .map(|(_, socket)| mailbox::entry(socket.as_fd(), libc::POLLIN)),
+                .map(|(_, socket)| poll::entry(socket.as_fd(), libc::POLLIN)),
         );
         job::poll(&mut entries, Some(limit))?;
         let mut replies = Vec::new();

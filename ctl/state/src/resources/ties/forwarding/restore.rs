@@ -27,7 +27,7 @@ use pmig_host::addresses;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_host::error::VesselError;
 use pmig_relay::channel;
-use pmig_relay::channel::Flow;
+use pmig_relay::flow::Flow;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Forwarded;
 use pmig_sys::net;

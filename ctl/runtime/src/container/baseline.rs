@@ -116,7 +116,7 @@ impl Baseline {
 #[derive(Debug)]
 pub(crate) struct PendingBaseline {
     /// In seconds since the epoch.
-    pub(super) start: i64,
+    pub(crate) start: i64,
     before: Inodes,
     xattrs: Xattrs,
     /// What precedes the container's paths in the archive.
@@ -127,7 +127,7 @@ pub(crate) struct PendingBaseline {
 
 impl PendingBaseline {
     /// Lists the root directory `root`, which is `prefix` in the archive.
-    pub(super) fn new(root: &Path, prefix: Vec<u8>, index: File) -> io::Result<Self> {
+    pub(crate) fn new(root: &Path, prefix: Vec<u8>, index: File) -> io::Result<Self> {
         let start = clock_gettime(ClockId::CLOCK_REALTIME)?.tv_sec() - MARGIN;
         let top = Dir::open(root, DIRECTORY, Mode::empty())?;
         // Writeback write-protects mapped pages, so that the next write to each sets the mtime.

@@ -10,17 +10,10 @@ use crate::image::ranges;
 use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files;
-use crate::resources::sysv;
 use crate::vessels::cleanup_list::CleanupList;
 use crate::vessels::syscall_list::args;
-use crate::vessels::vessel::Vessel;
-use nix::sys::memfd::memfd_create;
-use nix::sys::memfd::MFdFlags;
 use pmig_host::error::VesselError;
-use pmig_host::report::Finding;
-use pmig_sys::memory;
 use pmig_wire::file::FileKind;
-use std::collections::hash_map::Entry;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -32,7 +25,7 @@ const CHUNK: u64 = 256 << 10;
 
 /// What cannot be changed of an object once it is created.
 #[derive(Debug, PartialEq, Eq)]
-enum Shape {
+pub(crate) enum Shape {
     Anonymous {
         size: u64,
     },
@@ -50,7 +43,7 @@ enum Shape {
 
 impl Shape {
     /// Returns `None` for a file that only the restore can create.
-    fn of(tree: &Tree, of: &OpenFile) -> Option<Self> {
+    pub(crate) fn of(tree: &Tree, of: &OpenFile) -> Option<Self> {
         // A NUMA policy must precede the pages.
         if of.kind() != FileKind::Memfd
             || !tree.file_policies.is_empty()
@@ -61,7 +54,7 @@ impl Shape {
         if of.is_memory_file() {
             // A survey has no seals, but a memfd without `x` bits nearly always has `F_SEAL_EXEC`.
             let (name, flags) =
-                ghost_files::restore::memfd_arguments(of, ghost_files::restore::SEAL_EXEC);
+                ghost_files::nodes::memfd_arguments(of, ghost_files::nodes::SEAL_EXEC);
             return Some(Self::Memfd {
                 name: name.to_vec(),
                 flags,
@@ -85,74 +78,22 @@ impl Shape {
 }
 
 #[derive(Debug)]
-struct Object {
-    file: File,
-    size: u64,
+pub(crate) struct Object {
+    pub(crate) file: File,
+    pub(crate) size: u64,
     /// `None` if the file only stores the data.
-    shape: Option<Shape>,
+    pub(crate) shape: Option<Shape>,
     /// Removes a System V segment.
-    created: CleanupList,
+    pub(crate) created: CleanupList,
     /// Whether the present restore uses the file itself.
-    is_claimed: bool,
-}
-
-impl Object {
-    fn new(helper: &Vessel, survey: &Tree, of: &OpenFile) -> Result<Self, VesselError> {
-        let failed = || VesselError::agent(format!("create {}", of.display()));
-        let (shape, size) = (Shape::of(survey, of), of.file.size.get());
-        let mut created = CleanupList::default();
-        let file = match (&shape, survey.segment_of(of)) {
-            (Some(Shape::Segment { .. }), Some(segment)) => {
-                sysv::restore::early_segment(helper, segment, &mut created)?
-            }
-            (Some(Shape::Anonymous { .. }), _) => ghost_files::shmem::early(helper, size)?,
-            (Some(Shape::Memfd { name, flags }), _) => {
-                let file = memfd_create(name.as_slice(), MFdFlags::from_bits_retain(*flags));
-                file.map_err(|errno| failed()(errno.into()))?.into()
-            }
-            _ => memory::memfd(c"pmig-ahead", false)
-                .map_err(failed())?
-                .into(),
-        };
-        Ok(Self {
-            file,
-            size,
-            shape,
-            created,
-            is_claimed: false,
-        })
-    }
+    pub(crate) is_claimed: bool,
 }
 
 /// The pre-copied shmem files of a tree.
 #[derive(Debug, Default)]
-pub struct PrecopiedShmem(HashMap<Inode, Object>);
+pub struct PrecopiedShmem(pub(crate) HashMap<Inode, Object>);
 
 impl PrecopiedShmem {
-    /// Writes to a file of `survey`, which is created at its first bytes.
-    pub(crate) fn write(
-        &mut self,
-        (helper, survey): (&Vessel, &Tree),
-        inode: Inode,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<(), VesselError> {
-        let failed = || VesselError::agent("pre-copy shared memory");
-        let object = match self.0.entry(inode) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                let all = ghost_files::capture::travelling(survey, &survey.uses());
-                let of = all.into_iter().find(|of| Inode::of(of) == inode);
-                let of = of.ok_or_else(|| failed()(io::ErrorKind::NotFound.into()))?;
-                place.insert(Object::new(helper, survey, of)?)
-            }
-        };
-        match offset.saturating_add(bytes.len() as u64) <= object.size {
-            true => object.file.write_all_at(bytes, offset).map_err(failed()),
-            false => Err(failed()(io::ErrorKind::FileTooLarge.into())),
-        }
-    }
-
     /// Drops the files that the frozen `tree` lacks, and gives up the objects that no longer fit it.
     pub fn retain(&mut self, tree: &Tree) {
         self.0.retain(|inode, object| {
@@ -165,12 +106,6 @@ impl PrecopiedShmem {
             }
             of.is_some()
         });
-    }
-
-    /// Returns whether `finding` only says that one of these objects exists.
-    pub fn explains(&self, finding: &Finding) -> bool {
-        let mut shapes = self.0.values().flat_map(|object| &object.shape);
-        shapes.any(|shape| matches!(shape, Shape::Segment { id, .. } if sysv::restore::says_taken(finding, *id)))
     }
 
     /// Begins a restore. The objects of an earlier one are not used again.

@@ -7,6 +7,7 @@
 
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
+use crate::engines::Dispatch;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::obstacles::triggers;
@@ -161,7 +162,7 @@ fn invoker(pid: u32, invocations: &Path) -> io::Result<Option<String>> {
 }
 
 /// Returns the services that a process may belong to. Rootless podman and PAM sessions leave the cgroup of theirs.
-pub(super) fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
+pub(crate) fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
     let mut services = BTreeSet::new();
     for pid in session(pid)?.into_iter().chain([pid]) {
         let cgroup = process::cgroup_of(pid)?;
@@ -210,7 +211,7 @@ fn restarting_services(container: &ContainerImage, monitor: u32) -> io::Result<V
     Ok(found)
 }
 
-pub(super) fn session(pid: u32) -> io::Result<Option<u32>> {
+pub(crate) fn session(pid: u32) -> io::Result<Option<u32>> {
     Ok(Stat::read(pid)
         .unless_gone()?
         .and_then(|stat| stat.session()))

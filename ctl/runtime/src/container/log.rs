@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Moves the log of a container whose driver is `json-file` or `local`.
+//! Moves the log of a Docker container whose driver is `json-file` or `local`.
 //!
 //! Its files are copied before the destination's container starts, since dockerd does not notice later changes. What the
 //! container writes between then and the freeze is written to its streams again there.
 
 use crate::container::json::text;
-use crate::docker::log_stream::LogSender;
+use crate::container::log_stream::LogSender;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
@@ -27,7 +27,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 /// The most bytes of log files in an archive, for a checkpoint or a destination up to release 0.7.
-pub(super) const MAX_BYTES: u64 = 200 << 20;
+pub(crate) const MAX_BYTES: u64 = 200 << 20;
 
 /// No entry is longer: dockerd splits lines at 16 KiB.
 const MAX_ENTRY: u64 = 1 << 20;
@@ -156,7 +156,7 @@ fn locate(own: &Value, root: &Path) -> Option<(PathBuf, Format)> {
 }
 
 /// The files of a log, each with what follows the name of the current one in its own.
-pub(super) type Files = Vec<(String, Vec<u8>)>;
+pub(crate) type Files = Vec<(String, Vec<u8>)>;
 
 /// Opens the files of the log at `path`, newest first, each with its suffix. Rotated ones may be compressed.
 fn open_all(path: &Path) -> io::Result<Vec<(String, File)>> {
@@ -173,15 +173,15 @@ fn open_all(path: &Path) -> io::Result<Vec<(String, File)>> {
 
 /// The newest part of a log.
 #[derive(Default)]
-pub(super) struct Tail {
-    pub(super) files: Files,
-    pub(super) cursor: Option<LogCursor>,
+pub(crate) struct Tail {
+    pub(crate) files: Files,
+    pub(crate) cursor: Option<LogCursor>,
     /// The size of the older part.
-    pub(super) omitted_bytes: u64,
+    pub(crate) omitted_bytes: u64,
 }
 
 /// Reads the newest entries of a container's log, up to about `limit` bytes.
-pub(super) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
+pub(crate) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
     let Some((path, format)) = locate(own, root) else {
         return Ok(Tail::default());
     };
@@ -214,7 +214,7 @@ pub(super) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
 }
 
 /// Opens a container's whole log, up to the returned cursor.
-pub(super) fn open(own: &Value, root: &Path) -> io::Result<(LogSender, Option<LogCursor>)> {
+pub(crate) fn open(own: &Value, root: &Path) -> io::Result<(LogSender, Option<LogCursor>)> {
     let (mut sender, mut cursor) = (LogSender::default(), None);
     let Some((path, format)) = locate(own, root) else {
         return Ok((sender, None));
@@ -240,7 +240,7 @@ pub(super) fn open(own: &Value, root: &Path) -> io::Result<(LogSender, Option<Lo
 }
 
 /// Links a log into a directory of its own, which can be set aside. Returns that, unless the log is empty.
-pub(super) fn link(own: &Value, root: &Path) -> io::Result<Option<PathBuf>> {
+pub(crate) fn link(own: &Value, root: &Path) -> io::Result<Option<PathBuf>> {
     let Some((path, _)) = locate(own, root) else {
         return Ok(None);
     };
@@ -270,7 +270,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Returns the path of a log file of a container that has not been started, and creates its directory.
-pub(super) fn new_path(own: &Value, root: &Path, suffix: &str) -> io::Result<PathBuf> {
+pub(crate) fn new_path(own: &Value, root: &Path, suffix: &str) -> io::Result<PathBuf> {
     let (path, _) = locate(own, root)
         .filter(|_| !suffix.contains('/'))
         .ok_or(io::ErrorKind::InvalidFilename)?;
@@ -279,7 +279,7 @@ pub(super) fn new_path(own: &Value, root: &Path, suffix: &str) -> io::Result<Pat
 }
 
 /// Gives such a container the log of another.
-pub(super) fn write(own: &Value, root: &Path, files: &Files) -> io::Result<()> {
+pub(crate) fn write(own: &Value, root: &Path, files: &Files) -> io::Result<()> {
     files
         .iter()
         .try_for_each(|(suffix, bytes)| fs::write(new_path(own, root, suffix)?, bytes))

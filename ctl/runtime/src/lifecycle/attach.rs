@@ -11,15 +11,18 @@
 //! Only that exit status or a request to stop ends the deputy. Whatever has started the client may start a second container when it exits.
 
 use crate::container::account;
-use crate::container::engine;
 use crate::container::engine::MonitorAction;
 use crate::container::fence;
-use crate::container::image::ContainerImage;
+use crate::container::foreground::pass;
+use crate::container::foreground::Foreground;
+use crate::container::foreground::DEPUTY_MARK;
+use crate::container::foreground::VERB;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
-use crate::container::oci::State;
+use crate::container::rollback;
 use crate::container::wrapper;
+use crate::engines::Dispatch;
 use crate::runtime::Entries;
 use crate::systemd::scope;
 use nix::poll::poll;
@@ -55,73 +58,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 use std::thread;
-use std::time::Duration;
 
-/// The pmigctl subcommand for both ends.
-pub const VERB: &str = "container-attach";
 /// Its argument, in place of an ID, for the process that [holds a reservation](hold_reservation).
 pub const RESERVATION: &str = "reservation";
-/// Part of the name of a deputy container.
-pub(crate) const DEPUTY_MARK: &str = "-pmig-deputy-";
 /// How long the output of a container may wait for its client, in milliseconds.
 const RESERVE_MS: u16 = 60_000;
-
-/// What an engine does for a client in the foreground.
-pub(crate) trait Foreground: Sync {
-    /// Returns what `inspect` prints.
-    fn inspect(&self, id: &str) -> io::Result<Value>;
-
-    /// Returns whether there is a container `name`, running or not.
-    fn exists(&self, name: &str) -> io::Result<bool>;
-
-    fn state(&self, id: &str) -> io::Result<State>;
-
-    /// Returns the PIDs of the clients that may end when the container does.
-    fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>>;
-
-    /// Returns whether there may be such a client.
-    fn is_awaited(&self, container: &ContainerImage, monitor: u32) -> io::Result<bool> {
-        Ok(!self.waiters(container, monitor)?.is_empty())
-    }
-
-    /// Returns whether the engine's API may have clients that do not show what they wait for.
-    fn has_api_clients(&self) -> io::Result<bool>;
-
-    /// Returns whether a command other than the health check has started in a container `since` this Unix time.
-    fn has_executed(&self, id: &str, since: Duration) -> io::Result<bool>;
-
-    /// Renames a deputy container, disconnects it from its networks, and keeps it from being restarted.
-    fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()>;
-
-    /// Returns the volumes that [`Engine::remove`](engine::Engine::remove) must be told of.
-    fn volumes(&self, own: &Value) -> Vec<String>;
-
-    /// Returns the ID of the container that had `previous_id` on its last host.
-    fn successor(&self, previous_id: &str) -> io::Result<String>;
-
-    /// Returns a socket that [`Self::read`] gets the container's output from.
-    fn attach(&self, id: &str) -> io::Result<OwnedFd>;
-
-    /// Returns a socket for its input, whose end closes its stdin. `output` is that of [`Self::attach`].
-    fn input(&self, id: &str, output: &UnixStream) -> io::Result<UnixStream>;
-
-    /// Copies the output to stdout and stderr, until it ends.
-    fn read(
-        &self,
-        socket: &mut dyn Read,
-        is_terminal: bool,
-        to: [&mut dyn Write; 2],
-    ) -> io::Result<()>;
-
-    /// Returns a file that yields JSON for [`Self::status`] when the container has exited.
-    fn watch(&self, id: &str) -> io::Result<OwnedFd>;
-
-    fn status(&self, told: &Value) -> Option<i64>;
-
-    fn resize(&self, id: &str, rows: u16, columns: u16) -> io::Result<()>;
-
-    fn kill(&self, id: &str, signal: i32) -> io::Result<()>;
-}
 
 fn exit_status(engine: &dyn Foreground, exit: &File) -> io::Result<u8> {
     let told = serde_json::from_str(&io::read_to_string(exit)?).ok();
@@ -279,7 +220,7 @@ pub fn remove_after(qualified: &str, work: impl FnOnce(u8) -> io::Result<bool>) 
     let done = work(stop_signal(&own));
     // A kill would replace the exit status.
     let exited = exit_status(&*kind.foreground()?, &exit);
-    engine::remove(&*kind.engine(), id, &kind.foreground()?.volumes(&own));
+    rollback::remove_container(&*kind.engine(), id, &kind.foreground()?.volumes(&own));
     // With `--rm`, no host has the container any more.
     if done? && json::is_set(&own, "/HostConfig/AutoRemove") {
         let name = text(&own, "/Name").trim_start_matches('/');
@@ -395,19 +336,6 @@ impl Attachment {
     /// Waits for its exit status.
     pub fn wait(&self) -> io::Result<u8> {
         exit_status(&*self.kind.foreground()?, &self.exit)
-    }
-}
-
-/// Unlike [`io::copy`] it never splices, which would hold the lock of a pipe while it waits. conmon takes no larger packets.
-pub(crate) fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
-    let mut buffer = [0; 8 << 10];
-    loop {
-        match from.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Ok(count) => to.write_all(&buffer[..count])?,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
     }
 }
 

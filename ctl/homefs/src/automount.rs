@@ -6,8 +6,8 @@
 //!
 //! The mount may not expire until the job ends or comes home.
 
-use crate::store::paths;
-use crate::store::paths::Roots;
+use crate::paths;
+use crate::paths::Roots;
 use nix::fcntl;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
@@ -22,7 +22,7 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 /// Returns whether a directory is of autofs, whose `statfs` never fails.
-pub(super) fn is_trigger(directory: &File) -> io::Result<bool> {
+pub(crate) fn is_trigger(directory: &File) -> io::Result<bool> {
     let found = statfs::fstatfs(directory).unless_unreadable()?;
     Ok(found.is_some_and(|found| found.filesystem_type() == statfs::AUTOFS_SUPER_MAGIC))
 }
@@ -35,13 +35,13 @@ fn enter(start: impl AsFd, path: &[u8], rules: ResolveFlag) -> io::Result<File> 
 }
 
 /// Waits for the automounter, and returns what is then at the place of `trigger`. For an indirect map that is itself.
-pub(super) fn mount(trigger: &File) -> io::Result<File> {
+pub(crate) fn mount(trigger: &File) -> io::Result<File> {
     let path = paths::path_of(trigger)?;
     enter(AT_FDCWD, path.as_os_str().as_bytes(), ResolveFlag::empty())
 }
 
 /// Opens a file with `O_PATH`. The kernel mounts what needs no automounter, such as a submount of NFS.
-pub(super) fn look_up(roots: &Roots, place: &Place) -> io::Result<File> {
+pub(crate) fn look_up(roots: &Roots, place: &Place) -> io::Result<File> {
     let start = roots.0.get(&place.root).ok_or(nix::errno::Errno::ENOENT)?;
     let found = paths::resolve(start, &place.path)?;
     match paths::stat(&found)?.is_directory()

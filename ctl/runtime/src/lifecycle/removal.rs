@@ -4,10 +4,11 @@
 //! Except under LXC they are set aside while it is still frozen: at its exit, an engine deletes those of `--rm`, and Incus
 //! unmounts them.
 
-use crate::container::data::Data;
+use crate::container::directories::Data;
 use crate::container::fence;
 use crate::container::image::EngineKind;
 use crate::container::networks;
+use crate::engines::Dispatch;
 use crate::runtime::Entries;
 use pmig_host::set_aside::Store;
 use pmig_sys::setns;
@@ -109,7 +110,7 @@ impl Removal {
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
         let removed =
             removed.and_then(|()| fence::close(&*self.kind.engine(), self.fence.as_deref()));
-        networks::release(&*self.kind.engine(), &self.networks);
+        networks::release(self.kind.engine().networks(), &self.networks);
         removed.map_err(|error| {
             io::Error::other(format!("{} {} ({error})", self.kind.label(), self.id))
         })

@@ -176,7 +176,7 @@ fn precedes_write(file: &File, mode: Mode) -> io::Result<bool> {
         && (is_writable || check_access(file, AccessFlags::W_OK).is_ok()))
 }
 
-pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
+pub(crate) fn change(file: &File, changes: &Changes) -> io::Result<()> {
     let link = link(file)?;
     let link = link.as_c_str();
     if changes.uid.is_some() || changes.gid.is_some() {
@@ -246,7 +246,7 @@ impl Roots {
         }
     }
 
-    pub(super) fn open(
+    pub(crate) fn open(
         &self,
         place: &Place,
         flags: i32,
@@ -274,7 +274,7 @@ impl Roots {
     }
 
     /// Creates an entry, and returns its file, with the socket that is bound to it.
-    pub(super) fn create<'a>(
+    pub(crate) fn create<'a>(
         &self,
         place: &Place,
         new: &'a New,
@@ -314,7 +314,7 @@ impl Roots {
         give(&file, creator).map(|()| (file, bound))
     }
 
-    pub(super) fn remove(&self, place: &Place, is_directory: bool) -> io::Result<()> {
+    pub(crate) fn remove(&self, place: &Place, is_directory: bool) -> io::Result<()> {
         let (parent, name) = self.entry(place)?;
         let how = match is_directory {
             true => UnlinkatFlags::RemoveDir,
@@ -323,7 +323,7 @@ impl Roots {
         Ok(unistd::unlinkat(parent, name, how)?)
     }
 
-    pub(super) fn rename(&self, from: &Place, to: &Place, flags: u32) -> io::Result<()> {
+    pub(crate) fn rename(&self, from: &Place, to: &Place, flags: u32) -> io::Result<()> {
         let (from, to) = (self.entry(from)?, self.entry(to)?);
         if flags & !(libc::RENAME_NOREPLACE | libc::RENAME_EXCHANGE) != 0 {
             return Err(Errno::EINVAL.into());

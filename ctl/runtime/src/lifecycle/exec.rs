@@ -4,6 +4,7 @@
 //! They belong to the engine, and do not migrate. The source [waits](wait) for them before it freezes the container. A health
 //! check that starts later ends with the source's copy. Any other command [keeps the container here](super::supervisor::LateClients).
 
+use crate::container::foreground::unix_time;
 use crate::docker::shim;
 use crate::podman::container::container_of;
 use nix::time::ClockId;
@@ -16,7 +17,6 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
-use std::time::SystemTime;
 
 /// The engines' default timeout of a health check. Admission refuses an older command.
 const MAX_AGE: Duration = Duration::from_secs(30);
@@ -85,15 +85,6 @@ pub fn wait(init: u32) -> io::Result<Option<Duration>> {
     Err(io::Error::other(
         "its engine keeps executing commands in it; lengthen the interval of its health check",
     ))
-}
-
-pub(crate) fn unix_time() -> io::Result<Duration> {
-    SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)
-}
-
-/// Formats a Unix time for the event filters of both engines.
-pub(crate) fn timestamp(time: Duration) -> String {
-    format!("{}.{:09}", time.as_secs(), time.subsec_nanos())
 }
 
 #[cfg(test)]

@@ -1,17 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the sysctls of a namespace, and finds those that this kernel lacks.
 
+use crate::image::namespaces::NamespaceImage;
 use crate::parallel;
 use nix::dir::Dir;
 use nix::fcntl::openat;
 use nix::fcntl::OFlag;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
 use nix::sys::stat::fstat;
 use nix::sys::stat::Mode;
 use pmig_host::view;
+use pmig_host::view::Namespace;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use std::ffi::OsStr;
+use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -49,12 +54,12 @@ fn of_loopback(name: &str) -> String {
 }
 
 /// Returns whether a kernel that lacks this sysctl may go without it.
-pub(super) fn is_optional(name: &str, value: &str) -> bool {
+pub(crate) fn is_optional(name: &str, value: &str) -> bool {
     ADDED.contains(&(&of_loopback(name), value))
 }
 
 /// Names those of `settings` that are needed, and missing in the calling thread's network namespace.
-pub(super) fn missing(settings: &[&(String, String)]) -> io::Result<Vec<String>> {
+pub(crate) fn missing(settings: &[&(String, String)]) -> io::Result<Vec<String>> {
     let root = view::on_host(Path::new(procfs::path::SYSCTLS));
     let mut found = Vec::new();
     for (name, value) in settings {
@@ -112,12 +117,54 @@ fn value(file: File) -> io::Result<Option<String>> {
     Ok(text.filter(|text| text.lines().count() <= 1))
 }
 
+/// Creates a namespace with the sysctls of `image`.
+pub(crate) fn fresh(
+    kind: CloneFlags,
+    image: &NamespaceImage,
+    prepare: impl FnOnce() -> io::Result<()> + Send,
+) -> io::Result<Namespace> {
+    pmig_sys::setns::aside(|| {
+        unshare(kind)?;
+        prepare()?;
+        settle(&image.settings)?;
+        Ok((kind, pmig_sys::setns::file("thread-self", kind)?.into()))
+    })
+}
+
+/// Restores how a device generates IPv6 addresses. It must still be down, since the kernel generates them when it comes
+/// up.
+pub(crate) fn identify(name: &str, settings: &[(String, String)]) -> io::Result<()> {
+    // In this order, because writing `stable_secret` changes `addr_gen_mode`.
+    ["stable_secret", "addr_gen_mode"]
+        .map(|own| format!("net/ipv6/conf/{name}/{own}"))
+        .iter()
+        .try_for_each(|own| settle(settings.iter().filter(|(name, _)| name == own)))
+}
+
+/// Applies sysctls in the namespaces of the calling thread.
+pub(crate) fn settle<'a>(
+    settings: impl IntoIterator<Item = &'a (String, String)>,
+) -> io::Result<()> {
+    for (name, value) in settings {
+        let file = Path::new(procfs::path::SYSCTLS).join(names::unescape_path(name));
+        // One sysctl may have changed others, and some cannot be read before they are set.
+        let now = procfs::read_to_string(&file).unwrap_or_default();
+        let set = match now.trim() == value {
+            true => Ok(()),
+            false if is_optional(name, value) && !file.try_exists()? => Ok(()),
+            false => fs::write(&file, names::unescape(value)),
+        };
+        set.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::image::namespaces::NamespaceImage;
     use crate::image::tree::Tree;
-    use crate::resources::namespaces::prepare;
+    use crate::resources::netns;
     use nix::sched::unshare;
     use nix::sched::CloneFlags;
     use pmig_host::report::Report;
@@ -141,9 +188,9 @@ mod tests {
                 assert!(is_optional(&name, &value), "{name} = {value}");
             }
             let name = "net/ipv6/conf/absent/force_forwarding";
-            let error = prepare::settle(&image(&[(name, "1")]).settings).expect_err("missing");
+            let error = settle(&image(&[(name, "1")]).settings).expect_err("missing");
             assert!(error.to_string().starts_with(name), "{error}");
-            prepare::settle(&image(&[(name, "0")]).settings)
+            settle(&image(&[(name, "0")]).settings)
         })
     }
 
@@ -160,7 +207,7 @@ mod tests {
             ..Tree::default()
         };
         let mut report = Report::default();
-        prepare::check_sysctls(&tree, &mut report);
+        netns::prepare::check_sysctls(&tree, &mut report);
         assert_eq!(report.0.len(), 1);
         assert_eq!(report.0[0].code, "kernel-feature");
         assert!(report.0[0].message.ends_with("net/core/netdev_budget = 7"));

@@ -2,9 +2,6 @@
 //! The [`Runtime`] implementation for all container engines.
 
 use crate::bwrap;
-use crate::container::attach;
-use crate::container::created::CreatedContainer;
-use crate::container::data;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
 use crate::container::fence;
@@ -12,9 +9,14 @@ use crate::container::image::Container;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::networks;
+use crate::container::rollback;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
+use crate::created::CreatedContainer;
 use crate::docker::shared_volumes;
+use crate::engines::Dispatch;
+use crate::lifecycle::attach;
+use crate::lifecycle::data;
 use crate::runtime::Arrival;
 use crate::runtime::Departure;
 use crate::runtime::Entries;
@@ -235,7 +237,7 @@ impl Runtime for Containers {
             }
             // Only after the kill, because engines wait for the container's processes to exit. One that leaves has a `Removal`.
             (Event::Killed | Event::Orphaned, Some((engine, id, _)), None) => {
-                let failure = engine::remove(&*engine, id, &entries.volumes);
+                let failure = rollback::remove_container(&*engine, id, &entries.volumes);
                 entries.failures.extend(failure);
             }
             (Event::Settled, Some((engine, id, init)), _) => {
@@ -326,7 +328,7 @@ impl Drop for Leaving {
         self.workspace
             .as_ref()
             .filter(|_| !self.is_committed)
-            .inspect(|own| own.undo());
+            .inspect(|workspace| rollback::undo(workspace, &Dispatch::engine));
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
+use crate::engines::Dispatch;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts or removes a container whose processes a crash has ended, and puts back the files of one whose host is lost.
 
-use crate::container::data;
 use crate::container::engine;
 use crate::container::fence;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
-use crate::container::removal::Removal;
 use crate::container::volumes;
+use crate::engines::Dispatch;
+use crate::lifecycle::data;
+use crate::lifecycle::removal::Removal;
 use crate::runtime::Entries;
 use pmig_host::set_aside::Entry;
 use pmig_host::set_aside::Store;

@@ -3,9 +3,9 @@
 //!
 //! A replica would not do: the destination's dockerd appends to the log before the last round.
 
+use crate::container::log;
 use crate::container::transfer::Stream;
 use crate::container::transfer::CHUNK;
-use crate::docker::log;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::fs;
@@ -20,17 +20,17 @@ use std::path::Path;
 use std::path::PathBuf;
 
 /// The suffix and the size of each file, in the order of the stream.
-pub(super) type Listing = Vec<(String, u64)>;
+pub(crate) type Listing = Vec<(String, u64)>;
 
 /// The files on the source. They are open, because dockerd may rotate them.
 #[derive(Debug, Default)]
 pub(crate) struct LogSender {
-    pub(super) listing: Listing,
+    pub(crate) listing: Listing,
     unsent: Vec<(File, Range<u64>)>,
 }
 
 impl LogSender {
-    pub(super) fn add(&mut self, suffix: String, file: File, size: u64) {
+    pub(crate) fn add(&mut self, suffix: String, file: File, size: u64) {
         self.listing.push((suffix, size));
         self.unsent.push((file, 0..size));
     }
@@ -56,7 +56,7 @@ impl LogSender {
 pub(crate) struct StagedLog(PathBuf);
 
 impl StagedLog {
-    pub(super) fn receive(
+    pub(crate) fn receive(
         directory: PathBuf,
         listing: &Listing,
         stream: Stream<'_>,
@@ -102,7 +102,7 @@ impl Drop for StagedLog {
 }
 
 /// Gives a `container` that has not been started the log that is staged in `directory`. That stays, for another attempt.
-pub(super) fn place(
+pub(crate) fn place(
     directory: &Path,
     listing: &Listing,
     container: &Value,

@@ -10,10 +10,12 @@ use crate::container::layer::Overlay;
 use crate::container::networks;
 use crate::container::networks::Provided;
 use crate::container::replicas;
+use crate::container::rollback;
 use crate::container::transfer::Parts;
 use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper;
+use crate::engines::Dispatch;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
@@ -270,8 +272,8 @@ impl Drop for CreatedContainer {
         self.gate = None;
         *lock(&self.old_root) = None;
         if !*self.is_released.get_mut() {
-            self.workspace.undo();
-            networks::release(&*self.engine.engine(), &self.networks());
+            rollback::undo(&self.workspace, &Dispatch::engine);
+            networks::release(self.engine.engine().networks(), &self.networks());
         }
     }
 }
