@@ -91,6 +91,8 @@ impl Site {
             stops: true,
             forces: false,
             timeout_ms: None,
+            with_data: false,
+            accepted: Vec::new(),
         };
         Client::connect(&self.socket)?
             .checkpoint(&request, self.directory().as_fd(), drop)

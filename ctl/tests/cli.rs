@@ -3,6 +3,7 @@
 
 use assert_cmd::Command;
 use pmig_agent::api::Reply;
+use pmig_agent::api::Request;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -288,40 +289,35 @@ fn a_wrong_value_gets_an_example() {
 }
 
 #[test]
-fn new_flags_fail_aloud_with_an_agent_of_release_0_5_0() {
-    for (line, options) in [
-        (
-            "migrate 7 b --bandwidth 1.5MiB/s",
-            r#"{"bandwidth":1572864}"#,
-        ),
-        (
-            "migrate 7 b --leave-dir /a --leave-dir /b",
-            r#"{"left-dirs":["/a","/b"]}"#,
-        ),
-        ("checkpoint 7 file --with-data", r#"{"with-data":true}"#),
-        ("migrate 7 b", ""),
-    ] {
+fn flags_for_data_reach_the_agent() {
+    let request_of = |line: &str| {
         let directory = tempfile::tempdir().expect("a directory");
         let socket = directory.path().join("agent");
         let listener = UnixListener::bind(&socket).expect("bound");
-        std::thread::spawn(move || {
+        let agent = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a client");
-            if pmig_proto::read_body::<pmig_agent::api::Request>(&mut stream).is_ok() {
-                let reply = Reply::Failed(Failure::new(FailureCode::Busy, "understood"));
-                pmig_proto::write_body(&mut stream, &reply).expect("sent");
-            }
+            pmig_proto::read_body::<Request>(&mut stream).expect("a request")
         });
-        let assert = pmigctl()
+        let mut command = pmigctl();
+        command
             .env("PMIG_SOCKET", &socket)
             .args(line.split(' '))
-            .assert();
-        match options {
-            "" => assert.stderr(contains("understood")),
-            _ => assert
-                .code(code(ExitStatus::Protocol))
-                .stderr(contains(options).and(contains("restart pmig-agent"))),
-        };
-    }
+            .assert()
+            .failure();
+        agent.join().expect("no panic")
+    };
+    let Request::Migrate(request) =
+        request_of("migrate 7 b --bandwidth 1.5MiB/s --leave-dir /a --leave-dir /b")
+    else {
+        panic!("another request");
+    };
+    assert_eq!(request.bandwidth.map(u64::from), Some(1_572_864));
+    assert_eq!(
+        request.left_dirs,
+        ["/a", "/b"].map(std::path::PathBuf::from)
+    );
+    let checkpoint = request_of("checkpoint 7 file --with-data");
+    assert!(matches!(checkpoint, Request::Checkpoint(request) if request.with_data));
 }
 
 #[test]

@@ -49,6 +49,7 @@ fn hello(purpose: Purpose) -> Hello {
         journal: JournalId(1),
         port: 1,
         facts: b"fake".to_vec(),
+        job: Vec::new(),
         revoked: Vec::new(),
     }
 }

@@ -7,6 +7,7 @@ use assert_cmd::Command;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use pmig_agent::api::migrate::Migrated;
 use pmig_agent::api::Reply;
 use pmig_agent::api::Request;
 use pmig_proto::MigrationReport;
@@ -229,7 +230,13 @@ fn ctrl_c_after_the_commit_prints_the_outcome() -> anyhow::Result<()> {
         destination_pid: 8,
         ..MigrationReport::default()
     };
-    pmig_proto::write_body(&mut agent, &Reply::Migrated(report))?;
+    pmig_proto::write_body(
+        &mut agent,
+        &Reply::Migrated(Migrated {
+            report,
+            ..Migrated::default()
+        }),
+    )?;
     let output = child.wait_with_output()?;
     assert!(output.status.success(), "{output:?}");
     assert!(output.stdout.starts_with(b"7 runs on b as 8"), "{output:?}");

@@ -20,7 +20,10 @@ fn check(bytes: &[u8]) {
     }
     body::<pmig_proto::Abort>(bytes);
     body::<pmig_core::commit::Answer>(bytes);
+    body::<pmig_proto::Accounts>(bytes);
     body::<pmig_proto::Capture>(bytes);
+    body::<pmig_proto::DataStaged>(bytes);
+    body::<pmig_proto::Precopied>(bytes);
     body::<pmig_proto::Obstacles>(bytes);
     body::<pmig_proto::Offer>(bytes);
     body::<pmig_proto::PagesSent>(bytes);

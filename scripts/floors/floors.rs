@@ -16,12 +16,6 @@ use std::sync::LazyLock;
 /// Files may import each other, directly or not, in groups of at most so many.
 const LARGEST_CIRCLE: usize = 3;
 
-/// The crates that still have larger circles.
-const WITH_LARGE_CIRCLES: &[&str] = &["ctl"];
-
-/// The crates whose `lib.rs` has no floors yet.
-const WITHOUT_FLOORS: &[&str] = &["ctl"];
-
 /// Modules of `ctl/runtime` that implement its `Runtime`, and so belong on a higher floor than their directory.
 const ABOVE_THEIR_FLOOR: [&str; 2] = ["systemd::adapter", "systemd::launcher"];
 
@@ -99,12 +93,12 @@ fn listed(imports: &BTreeSet<Import>, forbidden: impl Fn(&Import) -> bool) -> St
     lines.collect()
 }
 
-/// Fails with all `faults` that are found in any crate but the `exceptions`.
-fn hold(exceptions: &[&str], faults: impl Fn(&Crate) -> String) {
+/// Fails with all `faults` that are found in any crate .
+fn hold(faults: impl Fn(&Crate) -> String) {
     let mut text = String::new();
     for (name, member) in CRATES.iter() {
         let found = faults(member);
-        if !found.is_empty() && !exceptions.contains(&name.as_str()) {
+        if !found.is_empty() {
             write!(text, "\n{name}:\n{found}").expect("a string");
         }
     }
@@ -113,15 +107,13 @@ fn hold(exceptions: &[&str], faults: impl Fn(&Crate) -> String) {
 
 #[test]
 fn no_circle_spans_more_than_three_files() {
-    hold(WITH_LARGE_CIRCLES, |member| {
-        circles(&member.imports, LARGEST_CIRCLE, |module| Some(module))
-    });
+    hold(|member| circles(&member.imports, LARGEST_CIRCLE, |module| Some(module)));
 }
 
 /// The `image.rs` of a resource is not part of it if `image/mod.rs` declares it.
 #[test]
 fn no_circle_spans_two_resources() {
-    hold(&[], |member| {
+    hold(|member| {
         circles(&member.imports, 1, |module| {
             let is_resource = module.starts_with("resources::");
             is_resource.then(|| ancestor(module, 2))
@@ -133,7 +125,7 @@ fn no_circle_spans_two_resources() {
 /// import each other.
 #[test]
 fn no_import_runs_upwards() {
-    hold(WITHOUT_FLOORS, |member| {
+    hold(|member| {
         let paragraphs = Vec::from_iter(member.root.split("\n\n"));
         let floor = |module: &str| {
             let declaration = format!("mod {module};");
@@ -176,7 +168,7 @@ fn no_two_modules_of_a_directory_of_the_agent_import_each_other() {
 #[test]
 fn the_protocol_of_the_agent_does_not_name_the_real_machine() {
     let found = listed(&CRATES["ctl/agent"].imports, |import| {
-        !["host", "released"].contains(&ancestor(&import.from, 1))
+        ancestor(&import.from, 1) != "host"
             && ancestor(&import.to, 1) == "host"
             && ancestor(&import.to, 2) != "host::common"
     });

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The client of the local agent's request socket.
 
+use crate::api::migrate::Migrated;
+use crate::api::RecallReport;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
@@ -15,9 +17,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use pmig_proto::FrameError;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::StatusReport;
@@ -35,18 +35,13 @@ use crate::api::checkpoint::RestoreReport;
 use crate::api::checkpoint::RestoreRequest;
 use crate::api::checkpoint::ScheduleReport;
 use crate::api::cluster::Answer;
-use crate::api::cluster::Placement;
 use crate::api::cluster::Plan;
 use crate::api::cluster::Processes;
 use crate::api::cluster::Query;
 use crate::api::cluster::Quote;
-use crate::api::extension::Extension;
+use crate::api::migrate::MigrateRequest;
 use crate::api::Away;
 use crate::api::Event;
-use crate::api::MigrateRequest;
-use crate::api::RecallNotes;
-use crate::api::Recalled;
-use crate::api::RecalledWorkload;
 use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
@@ -55,51 +50,6 @@ use crate::api::Request;
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
-}
-
-/// Like [`Client::connect`], for a request with more options. As a method it would be part of the released library.
-pub fn connect_with(path: &Path, extension: &Extension) -> Result<Client, Failure> {
-    let mut client = Client::connect(path)?;
-    extension.send(&mut client.stream)?;
-    Ok(client)
-}
-
-/// The outcome of [`recall_all`].
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct RecallReport {
-    /// What has become of each job.
-    pub jobs: Vec<Recalled>,
-    /// What has become of each service and container.
-    pub workloads: Vec<RecalledWorkload>,
-    /// The notes of each migration.
-    pub notes: Vec<RecallNotes>,
-}
-
-/// Like [`Client::recall`], and also returns the services, the containers and the notes.
-pub fn recall_all(mut client: Client, is_dry: bool) -> Result<RecallReport, Failure> {
-    let request = match is_dry {
-        true => Request::PlanRecall,
-        false => Request::Recall,
-    };
-    let mut report = match client.follow(&request, &[], drop)? {
-        Reply::Recalled(jobs) => RecallReport {
-            jobs,
-            ..RecallReport::default()
-        },
-        other => return Err(unexpected(other)),
-    };
-    let mut next = || match Frame::read(&mut client.stream) {
-        Err(FrameError::Closed) => Ok(None),
-        frame => frame.map(Some),
-    };
-    // An agent up to 0.6.0 recalls only jobs.
-    if let Some(frame) = next()? {
-        report.workloads = frame.parse::<Answer<_>>()?.0?;
-    }
-    while let Some(frame) = next()? {
-        report.notes.push(frame.parse::<Answer<_>>()?.0?);
-    }
-    Ok(report)
 }
 
 impl Client {
@@ -141,73 +91,19 @@ impl Client {
         self,
         request: &MigrateRequest,
         progress: impl FnMut(Progress),
-    ) -> Result<MigrationReport, Failure> {
-        self.migrate_with(request, &MigrateOptions::default(), progress)
-    }
-
-    /// [`Client::migrate`] with options.
-    pub fn migrate_with(
-        mut self,
-        request: &MigrateRequest,
-        options: &MigrateOptions,
-        progress: impl FnMut(Progress),
-    ) -> Result<MigrationReport, Failure> {
-        // An agent of an earlier release, which runs until it is restarted, knows only the first form.
-        let request = match *options == MigrateOptions::default() {
-            true => Request::Migrate(request.clone()),
-            false => Request::MigrateWith(request.clone(), options.clone()),
-        };
-        match self.follow(&request, &[], progress)? {
-            Reply::Migrated(report) => Ok(report),
-            other => Err(unexpected(other)),
-        }
-    }
-
-    /// Migrates a process to the best other host that has these labels.
-    pub fn migrate_to_best(
-        self,
-        request: &MigrateRequest,
-        options: &MigrateOptions,
-        labels: &[String],
-        progress: impl FnMut(Progress),
-    ) -> Result<MigrationReport, Failure> {
-        let placement = Placement {
-            labels: labels.to_vec(),
-            is_new: false,
-        };
-        let request = MigrateRequest {
-            host: String::new(),
-            ..request.clone()
-        };
-        self.place(&request, options, placement, progress)?
+    ) -> Result<Migrated, Failure> {
+        self.place(request, progress)?
             .ok_or_else(|| unexpected(Reply::Stayed))
     }
 
-    /// [`Client::migrate`] for a process that keeps its ties, but uses the destination's files and sockets.
-    pub fn migrate_without_view(
-        mut self,
-        request: MigrateRequest,
-    ) -> Result<MigrationReport, Failure> {
-        match self.follow(&Request::MigrateWithoutView(request), &[], drop)? {
-            Reply::Migrated(report) => Ok(report),
-            other => Err(unexpected(other)),
-        }
-    }
-
-    /// Lets the agent choose the host. Returns `None` if that is this one.
+    /// Like [`Self::migrate`], for a new process, whose best host may be this one. Returns `None` then.
     pub fn place(
         mut self,
         request: &MigrateRequest,
-        options: &MigrateOptions,
-        placement: Placement,
         progress: impl FnMut(Progress),
-    ) -> Result<Option<MigrationReport>, Failure> {
-        match self.follow(
-            &Request::Place(request.clone(), options.clone(), placement),
-            &[],
-            progress,
-        )? {
-            Reply::Migrated(report) => Ok(Some(report)),
+    ) -> Result<Option<Migrated>, Failure> {
+        match self.follow(&Request::Migrate(Box::new(request.clone())), &[], progress)? {
+            Reply::Migrated(migrated) => Ok(Some(migrated)),
             Reply::Stayed => Ok(None),
             other => Err(unexpected(other)),
         }
@@ -344,28 +240,17 @@ impl Client {
 
     /// Returns the recent failures of this host's relays.
     pub fn relay_failures(self) -> Result<Vec<RelayFailure>, Failure> {
-        let address = self
-            .stream
-            .peer_addr()
-            .map_err(|error| gone(error.into()))?;
-        // Such an agent keeps none, and closes the connection.
-        let is_too_old = || {
-            let status = address
-                .as_pathname()
-                .map(|path| Self::connect(path)?.status());
-            matches!(status, Some(Ok(status)) if ["0.2.", "0.3."].iter().any(|old| status.agent.starts_with(old)))
-        };
-        match self.ask(&Request::RelayFailures) {
-            Ok(Reply::RelayFailures(all)) => Ok(all),
-            Err(failure) if failure.code == FailureCode::NoAgent && is_too_old() => Ok(Vec::new()),
-            other => Err(unexpected(other?)),
+        match self.ask(&Request::RelayFailures)? {
+            Reply::RelayFailures(all) => Ok(all),
+            other => Err(unexpected(other)),
         }
     }
 
-    /// Brings home the jobs that `drain --temporary` has sent away.
-    pub fn recall(self) -> Result<Vec<Recalled>, Failure> {
-        match self.ask(&Request::Recall)? {
-            Reply::Recalled(all) => Ok(all),
+    /// Brings home what this host has drained, in spite of the `accepted` risks.
+    pub fn recall(mut self, is_dry: bool, accepted: &[String]) -> Result<RecallReport, Failure> {
+        let accepted = accepted.to_vec();
+        match self.follow(&Request::Recall { is_dry, accepted }, &[], drop)? {
+            Reply::Recalled(report) => Ok(report),
             other => Err(unexpected(other)),
         }
     }
@@ -436,43 +321,5 @@ pub(crate) fn unexpected(reply: Reply) -> Failure {
             FailureCode::ProtocolError,
             "the agent sent an unexpected reply",
         ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::os::unix::net::UnixListener;
-
-    /// Asks an agent of `version` that hangs up on the request.
-    fn relay_failures(version: &'static str) -> Result<Vec<RelayFailure>, Failure> {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("agent");
-        let listener = UnixListener::bind(&path).expect("bound");
-        std::thread::spawn(move || {
-            drop(listener.accept());
-            let (mut stream, _) = listener.accept().expect("a client");
-            Frame::read(&mut stream).expect("a request");
-            let status = StatusReport {
-                agent: version.to_owned(),
-                stopping: false,
-                drained: false,
-                available_bytes: 0,
-                active: Vec::new(),
-                in_doubt: Vec::new(),
-                sessions: Vec::new(),
-            };
-            write_body(&mut stream, &Reply::Status(status)).expect("sent");
-        });
-        Client::connect(&path)?.relay_failures()
-    }
-
-    #[test]
-    fn only_an_older_agent_has_no_relay_failures_when_it_hangs_up() {
-        assert_eq!(relay_failures("0.3.0"), Ok(Vec::new()));
-        assert_eq!(
-            relay_failures(crate::VERSION).map_err(|failure| failure.code),
-            Err(FailureCode::NoAgent)
-        );
     }
 }

@@ -22,8 +22,6 @@ pub mod registry;
 
 pub mod api;
 
-pub mod outcome;
-
 pub mod drain;
 
 pub mod journal;
@@ -35,7 +33,6 @@ pub mod client;
 pub mod events;
 mod plan;
 
-mod narrowing;
 mod remedies;
 mod risks;
 pub mod tie_table;

@@ -8,8 +8,6 @@
 //! [`Source::commit`] and [`Destination::commit`] turn them into a [`Parked`] process, which waits for the decision
 //! even if dropped.
 
-use crate::outcome::Precopied;
-use crate::outcome::Rebuilt;
 use crate::plan::ArrivalPlan;
 use crate::plan::Plan;
 use crate::process::Process;
@@ -17,12 +15,16 @@ use crate::survey::Survey;
 use crate::tie_table::table::TieTable;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
+use pmig_core::obstacle::source::FILE_NOT_COPIED;
+use pmig_host::found::Found;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Precopied;
 use pmig_proto::Prepared;
+use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_runtime::container::transfer::Parts;
@@ -49,6 +51,12 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     /// Returns the obstacles for CPU features that the local processes in `records` use and the peer with `facts`
     /// lacks.
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
+    /// Returns whether the peer with `facts` has another vDSO than this host.
+    fn has_other_vdso(&self, _facts: &[u8]) -> Result<bool, Failure> {
+        Ok(false)
+    }
+    /// Fails if `target` names no process.
+    fn require(&self, target: &Target) -> Result<(), Failure>;
     /// Surveys running processes, and the files and addresses that move with them.
     fn survey(&self, plan: &Plan) -> Result<Survey, Failure>;
     /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
@@ -193,6 +201,22 @@ pub(crate) trait Source: Send + fmt::Debug {
     fn memory(&self) -> Result<Option<ProcessMemory>, Failure>;
     /// Returns notes on what has lengthened the pause.
     fn notes(&self) -> Vec<String>;
+    /// Returns the files of copied trees that the capture has left out, each with the reason.
+    fn skipped_files(&self) -> &[String] {
+        &[]
+    }
+    /// Adds a note for each of those files to `obstacles`, unless the survey has named it.
+    fn note_skipped_files(&self, obstacles: &mut Vec<ObstacleReport>) {
+        for file in self.skipped_files() {
+            let note = Found::new(&FILE_NOT_COPIED, file).report();
+            if !obstacles
+                .iter()
+                .any(|earlier| earlier.message == note.message)
+            {
+                obstacles.push(note);
+            }
+        }
+    }
     /// Makes the frozen processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
     /// Resumes the processes unchanged. Dropping does the same, but cannot report an error.
@@ -238,7 +262,7 @@ pub(crate) trait Destination: fmt::Debug {
     /// Receives file data and pages. `connection` is the first page stream, and in a restore the only one.
     fn transfer(&mut self, connection: &dyn Connection) -> Result<Received, Failure>;
     /// Restores the state that depends on the pages, and parks the processes. They request missing pages on `postcopy`.
-    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Rebuilt, Failure>;
+    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Ready, Failure>;
     /// Makes the parked processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
 }

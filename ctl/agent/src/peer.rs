@@ -2,6 +2,9 @@
 //! Outgoing connections and requests to another host's agent.
 
 use pmig_net::transport::buffers;
+use pmig_proto::Accounts;
+use pmig_proto::AccountsRequest;
+use pmig_proto::Announcement;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -14,7 +17,6 @@ use pmig_net::transport::Connection;
 use pmig_net::transport::Transport;
 use pmig_net::trust::join::JoinReply;
 use pmig_net::trust::join::JoinRequest;
-use pmig_proto::printable;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::Abort;
@@ -30,9 +32,7 @@ use pmig_proto::Query;
 use pmig_proto::StatusReport;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
-use pmig_proto::Wanted;
 use pmig_proto::Welcome;
-use pmig_state::compat::facts::HostFacts;
 
 use crate::agent::Agent;
 use crate::api::Reply;
@@ -49,8 +49,8 @@ pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// Multiplies the silence timeout while a peer collects its host facts: it may have to probe restart blocks for a
 /// freshly loaded module.
 const FACTS_TIMEOUT_FACTOR: u32 = 3;
-/// Size limit, in bytes, of the list of file blocks that the destination needs.
-const MAX_WANTED: u64 = 256 * 1024 * 1024;
+/// Size limit, in bytes, of the records that follow an [`Announcement`].
+const MAX_ANNOUNCED: u64 = 256 * 1024 * 1024;
 /// How many times the peer's clock is sampled at most. The sample with the shortest round trip is used.
 const CLOCK_ROUNDS: usize = 8;
 
@@ -71,7 +71,15 @@ pub(crate) fn greet(
         | Purpose::Status
         | Purpose::Doubts
         | Purpose::Processes
-        | Purpose::Recall(_)
+        | Purpose::RecallVisitor(_)
+        | Purpose::Migration
+        | Purpose::Recall
+        | Purpose::Ownership
+        | Purpose::Custody
+        | Purpose::Forwarding
+        | Purpose::Logs
+        | Purpose::WayBack
+        | Purpose::CallBack
         | Purpose::Tie(..)
         | Purpose::Direct(..)
         | Purpose::Query(_) => silence,
@@ -87,15 +95,25 @@ pub(crate) fn greet(
     Ok(read_body(connection)?)
 }
 
-/// Builds the `Hello` of `agent`.
-pub(crate) fn hello(agent: &Agent, purpose: Purpose, facts: Vec<u8>) -> Hello {
+/// Builds the `Hello` of `agent`, without host facts.
+pub(crate) fn hello(agent: &Agent, purpose: Purpose) -> Hello {
+    Hello {
+        journal: agent.journal.id(),
+        port: agent.port(),
+        ..anonymous_hello(agent.transport.as_ref(), purpose)
+    }
+}
+
+/// Builds the `Hello` of a caller that need not be an agent.
+fn anonymous_hello(transport: &dyn Transport, purpose: Purpose) -> Hello {
     Hello {
         agent: crate::VERSION.to_owned(),
         purpose,
-        journal: agent.journal.id(),
-        port: agent.port(),
-        facts,
-        revoked: agent.transport.revoked(),
+        journal: JournalId(0),
+        port: 0,
+        facts: Vec::new(),
+        job: Vec::new(),
+        revoked: transport.revoked(),
     }
 }
 
@@ -108,7 +126,7 @@ pub(crate) fn query(
     let mut connection = agent.transport.connect(address, CONNECT_LIMIT)?;
     greet(
         connection.as_mut(),
-        &hello(agent, Purpose::Query(query.migration), Vec::new()),
+        &hello(agent, Purpose::Query(query.migration)),
         agent.options.link.silence,
     )?;
     connection
@@ -155,19 +173,25 @@ pub(crate) fn send_offer(link: &Link, survey: &Survey) -> Result<(), Failure> {
     link.send_records(&survey.records)
 }
 
-/// Tells the source which blocks of the offered files are needed.
-pub(crate) fn send_wanted(link: &Link, wanted: &[u8]) -> Result<(), Failure> {
-    link.send(&Wanted {
-        length: wanted.len() as u64,
-    })?;
-    link.send_records(wanted)
+/// Sends `records` after a `T` that announces them.
+pub(crate) fn send_announced<T: Announcement>(link: &Link, records: &[u8]) -> Result<(), Failure> {
+    link.send(&T::new(records.len() as u64))?;
+    link.send_records(records)
 }
 
-/// Receives the list of file blocks that the destination needs.
-pub(crate) fn receive_wanted(agent: &Agent, link: &Link) -> Result<Vec<u8>, Failure> {
+/// Receives a `T`, and returns the records that it announces.
+pub(crate) fn receive_announced<T: Announcement>(
+    agent: &Agent,
+    link: &Link,
+) -> Result<Vec<u8>, Failure> {
     let limit = agent.options.step_limit;
-    let wanted: Wanted = link.receive(limit)?;
-    link.receive_records(wanted.length, MAX_WANTED, limit)
+    link.receive_records(link.receive::<T>(limit)?.length(), MAX_ANNOUNCED, limit)
+}
+
+/// Returns the peer's encoded accounts, unless it withholds them.  The peer must be waiting for an offer.
+pub(crate) fn accounts(link: &Link) -> Result<Option<Vec<u8>>, Failure> {
+    link.send(&AccountsRequest)?;
+    Ok(link.receive::<Accounts>(REPLY_LIMIT)?.0)
 }
 
 /// Connects to an agent for a purpose that needs no local agent.
@@ -177,14 +201,7 @@ pub(crate) fn call(
     purpose: Purpose,
 ) -> Result<Box<dyn Connection>, Failure> {
     let mut connection = transport.connect(address, CONNECT_LIMIT)?;
-    let hello = Hello {
-        agent: crate::VERSION.to_owned(),
-        purpose,
-        journal: JournalId(0),
-        port: 0,
-        facts: Vec::new(),
-        revoked: transport.revoked(),
-    };
+    let hello = anonymous_hello(transport, purpose);
     let welcome = greet(connection.as_mut(), &hello, LinkOptions::default().silence)?;
     transport.learn(&welcome.revoked);
     Ok(connection)
@@ -217,68 +234,53 @@ pub fn request_certificate(
     Ok(read_body(connection.as_mut())?)
 }
 
-/// A peer's host facts, and its obstacles to an offered process.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A connection on which a peer is asked about itself. It needs no local agent, and changes nothing on either host.
+#[derive(Debug)]
 pub struct Inspection {
-    /// Version of its agent.
-    pub agent: String,
-    /// Its encoded host facts.
+    pub(crate) link: Link,
+    /// The peer's encoded host facts.
     pub facts: Vec<u8>,
-    /// Its obstacles to the process.
-    pub obstacles: Vec<ObstacleReport>,
 }
 
-/// Queries the agent at `address` for its host facts, in answer to this host's `facts`.
-pub fn facts_of(
-    transport: &dyn Transport,
-    address: &PeerAddress,
-    facts: Vec<u8>,
-) -> Result<Inspection, Failure> {
-    inspect(transport, address, facts, None)
+impl Inspection {
+    /// Connects to the agent at `address`. `facts` are this host's.
+    pub fn begin(
+        transport: &dyn Transport,
+        address: &PeerAddress,
+        facts: Vec<u8>,
+    ) -> Result<Self, Failure> {
+        let mut connection = transport.connect(address, CONNECT_LIMIT)?;
+        let hello = Hello {
+            facts,
+            ..anonymous_hello(transport, Purpose::Inspect)
+        };
+        let options = LinkOptions::default();
+        let facts = greet(connection.as_mut(), &hello, options.silence)?.facts;
+        let link = Link::start(connection, options, Cancel::new())
+            .map_err(pmig_proto::system_error("the connection"))?;
+        Ok(Self { link, facts })
+    }
+
+    /// Returns the peer's encoded accounts, unless it withholds them.
+    pub fn accounts(&self) -> Result<Option<Vec<u8>>, Failure> {
+        accounts(&self.link)
+    }
+
+    /// Returns the peer's obstacles to the surveyed processes.
+    pub(crate) fn offer(self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
+        send_offer(&self.link, survey)?;
+        Ok(self.link.receive::<Obstacles>(REPLY_LIMIT)?.0)
+    }
 }
 
-/// Queries the agent at `address` for its host facts and, given a `survey`, its obstacles to that process. `facts` are
-/// this host's. Needs no local agent and changes nothing on either host.
-pub(crate) fn inspect(
-    transport: &dyn Transport,
-    address: &PeerAddress,
-    facts: Vec<u8>,
-    survey: Option<&Survey>,
-) -> Result<Inspection, Failure> {
-    let mut connection = transport.connect(address, CONNECT_LIMIT)?;
-    let hello = Hello {
-        agent: crate::VERSION.to_owned(),
-        purpose: Purpose::Inspect,
-        journal: JournalId(0),
-        port: 0,
-        facts,
-        revoked: transport.revoked(),
-    };
-    let options = LinkOptions::default();
-    let welcome = greet(connection.as_mut(), &hello, options.silence)?;
-    let link = Link::start(connection, options, Cancel::new())
-        .map_err(pmig_proto::system_error("the connection"))?;
-    let obstacles = match survey {
-        Some(survey) => {
-            send_offer(&link, survey)?;
-            link.receive::<Obstacles>(REPLY_LIMIT)?
-                .0
-                .into_iter()
-                .map(ObstacleReport::sanitized)
-                .collect()
-        }
-        None => Vec::new(),
-    };
-    // Best effort: the peer sees the connection close anyway.
-    let _ = link.send(&Abort(Failure::new(
-        FailureCode::Cancelled,
-        "inspection complete",
-    )));
-    Ok(Inspection {
-        agent: printable(&welcome.agent),
-        facts: welcome.facts,
-        obstacles,
-    })
+impl Drop for Inspection {
+    fn drop(&mut self) {
+        // Best effort: the peer sees the connection close anyway.
+        let _ = self.link.send(&Abort(Failure::new(
+            FailureCode::Cancelled,
+            "inspection complete",
+        )));
+    }
 }
 
 /// Opens another connection to the peer of a migration.
@@ -293,7 +295,7 @@ pub(crate) fn connect_for(
     let _guard = cancel.guard(pages.as_ref()).map_err(&lost)?;
     greet(
         pages.as_mut(),
-        &hello(agent, purpose, Vec::new()),
+        &hello(agent, purpose),
         agent.options.link.silence,
     )?;
     leave_to_control_link(agent, pages.as_ref())?;
@@ -305,9 +307,4 @@ pub(crate) fn leave_to_control_link(agent: &Agent, data: &dyn Connection) -> Res
     data.wait_for_ever()
         .and_then(|()| data.keep_alive_for(agent.options.link.silence))
         .map_err(pmig_proto::system_error("the page connection"))
-}
-
-/// Returns [`HostFacts::stages_memory`] of the peer with `facts`.
-pub(crate) fn stages_memory(facts: &[u8]) -> bool {
-    HostFacts::from_bytes(facts).is_ok_and(|facts| facts.stages_memory)
 }

@@ -35,7 +35,6 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StatusReport;
 use pmig_proto::Welcome;
-use pmig_state::resources::accounts;
 
 use crate::agent::Agent;
 use crate::api::Reply;
@@ -173,15 +172,15 @@ pub(crate) fn answer(
         Purpose::Pages(migration) => deliver(agent, connection, migration, Channel::Pages),
         Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
-        crate::workload_call::OWNERSHIP => {
+        Purpose::Ownership => {
             welcome(agent, connection.as_mut())?;
             ownership::answer(agent, connection.as_mut())
         }
-        crate::workload_call::CUSTODY => {
+        Purpose::Custody => {
             welcome(agent, connection.as_mut())?;
             custody::answer(agent, connection.as_mut())
         }
-        crate::workload_call::LOGS => {
+        Purpose::Logs => {
             welcome(agent, connection.as_mut())?;
             visits::receive_logs(agent, connection.as_mut())
         }
@@ -222,15 +221,20 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut())?;
             ties::calls::answer(agent, connection, migration, epoch)
         }
-        crate::workload_call::RECALL => {
+        Purpose::Recall => {
             welcome(agent, connection.as_mut())?;
             recall::owner::answer(agent, connection)
         }
-        crate::workload_call::WAY_BACK => {
+        Purpose::WayBack => {
+            welcome(agent, connection.as_mut())?;
+            crate::workload_call::accept(agent, connection.as_mut())?;
+            way_back::call_back(agent, connection.as_mut())
+        }
+        Purpose::CallBack => {
             welcome(agent, connection.as_mut())?;
             way_back::call_back(agent, connection.as_mut())
         }
-        crate::workload_call::FORWARDING => {
+        Purpose::Forwarding => {
             welcome(agent, connection.as_mut())?;
             ties::forwarding::inlet::answer(agent, connection)
         }
@@ -238,39 +242,18 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut())?;
             ties::direct::answer(agent, connection.as_ref(), migration, epoch)
         }
-        migrate_order::FORWARD => {
+        Purpose::Migration => {
             welcome(agent, connection.as_mut())?;
             migrate_order::answer(agent, connection)
         }
-        Purpose::Recall(export) => {
+        Purpose::RecallVisitor(export) => {
             welcome(agent, connection.as_mut())?;
             recall::visitors::answer(agent, export, connection.as_mut())
         }
         Purpose::Inspect => {
-            let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
-            let facts = way_back::answer(
-                facts,
-                &hello.facts,
-                connection.peer(),
-                agent.transport.as_ref(),
-            );
-            let facts = facts.map_err(pmig_proto::system_error("the host facts"))?;
-            welcome_with(agent, connection.as_mut(), facts)?;
+            welcome_with(agent, connection.as_mut(), agent.machine.facts()?)?;
             destination::admit::inspect(agent, connection, &hello)
         }
-    }
-}
-
-/// Returns the host facts for an inspection or a migration. A `peer` that may act as root gets the local accounts too, if it asks.
-fn facts_for(agent: &Agent, peer: &str, request: &[u8]) -> Result<Vec<u8>, Failure> {
-    let facts = agent.machine.facts()?;
-    let is_root = || {
-        let policy = agent.options.config.read().map(|config| config.peer(peer));
-        policy.is_ok_and(|own| policy::ensure_permitted(&own).is_ok() && own.users.is_none())
-    };
-    match accounts::table::is_requested(request) && is_root() {
-        true => accounts::table::answer(&facts).map_err(pmig_proto::system_error("the accounts")),
-        false => Ok(facts),
     }
 }
 
@@ -336,7 +319,7 @@ fn receive_migration(
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
         let permit = agent.arrivals.permit(&name, migration, policy)?;
-        let mut info = JobInfo::among(&hello.facts).unwrap_or(JobInfo {
+        let mut info = JobInfo::decode(&hello.job).unwrap_or(JobInfo {
             home: name,
             is_pinned: true,
             ..JobInfo::default()
@@ -358,7 +341,7 @@ fn receive_migration(
         if !is_recall_check {
             agent.options.cordon.ensure_lifted()?;
         }
-        let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
+        let facts = agent.machine.facts()?;
         welcome_with(agent, connection.as_mut(), facts).map(|()| (active, permit))
     };
     match begin().map_err(|failure| failure.on(Side::Destination)) {

@@ -1,32 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What each side of a migration or checkpoint is to do. Requests and messages have a released encoding, and are turned into
-//! plans where they come in; plans are free to grow.
+//! What each side of a migration or checkpoint is to do.
 
-use crate::api::extension::Extension;
-use crate::api::MigrateRequest;
+use crate::api::migrate::MigrateRequest;
 use crate::policy::Allowance;
 use crate::residents::JobInfo;
+use crate::survey::Survey;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::source::MEMBER_ADDED;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
 use pmig_net::transport::address::PeerAddress;
-use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Side;
-use pmig_proto::StrategyName;
+use pmig_proto::SurveyOptions;
 use pmig_proto::Target;
 use pmig_state::compat::cpu::CpuFacts;
 use pmig_state::user::User;
-use std::net::IpAddr;
-use std::num::NonZeroU64;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Where the processes go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,139 +82,104 @@ impl MemberPlan {
     }
 }
 
-/// The source's plan: a request, which `negotiate` and `admit` narrow to what the destination can do.
+/// The source's plan: a request, and what the agent knows about it.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    pub(crate) target: Target,
-    /// Further targets that move under the same commit.
-    pub(crate) companions: Vec<Target>,
-    /// See [`Extension::is_final`].
-    pub(crate) is_final: bool,
-    /// Set once the request has been split into a plan for each service and container.
-    pub(crate) member: Option<MemberPlan>,
+    pub(crate) request: MigrateRequest,
     pub(crate) goal: Goal,
-    pub(crate) checkpoint_data: CheckpointData,
-    /// Whether a checkpoint lacks `--sever`, which its `options` always have.
-    pub(crate) protects_clients: bool,
-    /// The destination as it was named; empty until it is chosen.
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) dry_run: bool,
-    /// Which files are copied. With `None`, only those on tmpfs.
-    pub(crate) copies: Option<CopyMode>,
-    /// The IP addresses that move, beside those of the processes alone.
-    pub(crate) addresses: Vec<IpAddr>,
-    /// The part that `pmig_state` reads, to select ties and directories.
-    pub(crate) options: MigrateOptions,
-    /// What stays of a workload's data. `options.copy_dirs` adds to it.
-    pub(crate) left_dirs: Vec<PathBuf>,
-    /// The codes of the risks that the user has accepted.
-    pub(crate) accepted: Vec<String>,
-    /// The limit for the rounds of its data, in bytes per second.
-    pub(crate) bandwidth: Option<NonZeroU64>,
-    /// Whether the destination replicates data.
-    pub(crate) replicates: bool,
-    /// See [`pmig_state::earlier_peer::has_maintenance`].
-    pub(crate) has_maintenance: bool,
-    /// See [`pmig_state::earlier_peer::forwards_udp`].
-    pub(crate) forwards_udp: bool,
-    /// See [`pmig_state::earlier_peer::replicates_layers`].
-    pub(crate) replicates_layers: bool,
-    /// Whether the destination takes the root file system of an Incus container only from tar.
-    pub(crate) archives_root: bool,
-    /// The mount points of the container's bind mounts whose files a checkpoint saves.
-    pub(crate) saved_binds: Vec<Vec<u8>>,
-    pub(crate) strategy: StrategyName,
-    /// The directory of the page store.
-    pub(crate) store: Option<PathBuf>,
-    /// The number of page streams, unless the agent chooses.
-    pub(crate) streams: Option<u8>,
-    pub(crate) timeout_ms: Option<u64>,
-    pub(crate) max_downtime: Option<Duration>,
     /// The requesting user, unless root.
     pub(crate) user: Option<User>,
+    /// Whether it is by `run` or by the balancer, which take no flags and move no companions.
+    pub(crate) is_unattended: bool,
     pub(crate) job: JobInfo,
-    /// Whether this host may recall the processes, as it may after any temporary drain.
-    pub(crate) is_recallable: bool,
-    /// This node, if it may recall the workloads.
+    /// The name of this node, if it may recall the workloads.
     pub(crate) returns_to: Option<String>,
-    /// The destination's agent, once it has admitted the processes.
+    /// Set once the request has been split into a plan for each service and container.
+    pub(crate) member: Option<MemberPlan>,
+    /// Whether the container moves with another of its pod, which brings what they share.
+    pub(crate) is_follower: bool,
+    /// The destination's agent, once it has been greeted.
     pub(crate) destination: Option<PeerAddress>,
-    /// Whether pre-copy is directed by orders.
-    pub(crate) is_ordered: bool,
-    /// Whether the destination fetches the log of a container.
-    pub(crate) streams_log: bool,
+    /// Whether the destination has another vDSO.
+    pub(crate) redirects_vdso: bool,
+    /// Whether the destination takes the root file system of an Incus container only from tar.
+    pub(crate) archives_root: bool,
+    pub(crate) checkpoint_data: CheckpointData,
+    /// Whether a checkpoint lacks `--sever`. Its request always has [`HomeMode::Sever`].
+    pub(crate) protects_clients: bool,
+    /// The mount points of the container's bind mounts whose files a checkpoint saves.
+    pub(crate) saved_binds: Vec<Vec<u8>>,
 }
 
 impl Plan {
-    /// Returns a plan with the default settings, and no destination yet.
-    pub(crate) fn of(target: Target) -> Self {
-        Self::requested(MigrateRequest::of(target), MigrateOptions::default())
-    }
-
-    /// Fails if it belongs to a group that the destination cannot take. Earlier releases know only pods.
-    pub(crate) fn ensure_group_is_taken(&self) -> Result<(), Failure> {
-        match &self.member {
-        Some(member) if !self.has_maintenance && member.pod_size != member.targets.len() => Err(Failure::new(
-            FailureCode::PeerVersion, "a group needs pmig 0.7.0 or later on the destination: upgrade it, or migrate one target with --only")),
-        _ => Ok(()),
-    }
-    }
-
-    /// Returns its part in a group, unless the destination is too old for that.
-    pub(crate) fn grouped(&self) -> Option<&MemberPlan> {
-        self.member.as_ref().filter(|_| self.has_maintenance)
-    }
-
-    pub(crate) fn extended(self, extension: &Extension) -> Self {
+    /// Returns the plan for a migration that root has asked for.
+    pub(crate) fn new(request: MigrateRequest) -> Self {
         Self {
-            companions: extension.companions.clone(),
-            is_final: extension.is_final,
-            left_dirs: extension.left_dirs.clone(),
-            accepted: extension.accepted.clone(),
-            bandwidth: extension.bandwidth,
-            is_recallable: extension.recallable,
-            ..self
-        }
-    }
-
-    pub(crate) fn requested(request: MigrateRequest, options: MigrateOptions) -> Self {
-        Self {
-            target: request.target,
-            companions: Vec::new(),
-            is_final: false,
-            member: None,
+            request,
             goal: Goal::Host,
-            protects_clients: false,
-            checkpoint_data: CheckpointData::Ignored,
-            host: request.host,
-            port: request.port,
-            dry_run: request.dry_run,
-            copies: request.luggage.copies,
-            addresses: request.luggage.addresses,
-            options,
-            left_dirs: Vec::new(),
-            accepted: Vec::new(),
-            bandwidth: None,
-            replicates: true,
-            has_maintenance: true,
-            forwards_udp: true,
-            replicates_layers: true,
-            archives_root: false,
-            saved_binds: Vec::new(),
-            strategy: request.strategy,
-            store: request.store,
-            streams: request.streams,
-            timeout_ms: request.timeout_ms,
-            max_downtime: request.max_downtime_ms.map(Duration::from_millis),
-            user: request.user,
+            user: None,
+            is_unattended: false,
             job: JobInfo::default(),
-            is_recallable: false,
             returns_to: None,
+            member: None,
+            is_follower: false,
             destination: None,
-            is_ordered: false,
-            streams_log: false,
+            redirects_vdso: false,
+            archives_root: false,
+            checkpoint_data: CheckpointData::Ignored,
+            protects_clients: false,
+            saved_binds: Vec::new(),
         }
+    }
+
+    /// Returns the same plan for another target.
+    pub(crate) fn with_target(&self, target: Target) -> Self {
+        let mut plan = self.clone();
+        plan.request.target = target;
+        plan
+    }
+
+    pub(crate) fn is_checkpoint(&self) -> bool {
+        self.goal != Goal::Host
+    }
+
+    /// Returns what happens to ties. ssh cannot carry a relay, and `--home=always` is refused for that.
+    pub(crate) fn home(&self) -> HomeMode {
+        match self.request.home {
+            mode if mode != HomeMode::Always && self.request.is_by_ssh() => HomeMode::Never,
+            mode => mode,
+        }
+    }
+
+    /// Returns whether a process is refused if its parent would take it for killed.
+    pub(crate) fn protects_parent(&self) -> bool {
+        !matches!(self.request.home, HomeMode::Never | HomeMode::Sever)
+    }
+
+    pub(crate) fn survey_options(&self) -> SurveyOptions {
+        SurveyOptions {
+            home: self.home(),
+            copy_dirs: self.request.copy_dirs.clone(),
+            without_view: self.request.without_view || self.request.is_by_ssh(),
+            is_checkpoint: self.is_checkpoint(),
+            is_unprivileged: self.user.is_some(),
+            is_unattended: self.is_unattended,
+        }
+    }
+
+    /// Fails if it has a flag for data that would be ignored. A drain has one `--bandwidth` for all its jobs.
+    pub(crate) fn ensure_flags_apply(&self, survey: &Survey) -> Result<(), Failure> {
+        let is_limited = self.request.bandwidth.is_some() && !self.request.home.is_drain();
+        let has_flags = is_limited || !self.request.left_dirs.is_empty();
+        if !has_flags
+            || self.member.is_some()
+            || survey.has_workload()
+            || survey.obstacles.iter().any(ObstacleReport::refuses)
+        {
+            return Ok(());
+        }
+        let text = "--leave-dir and --bandwidth need a service or container that root migrates";
+        Err(Failure::new(FailureCode::NotMovable, text))
     }
 }
 
@@ -241,9 +200,7 @@ pub(crate) struct ArrivalPlan<'a> {
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
     /// Bytes of memory that the source would pre-copy on the page streams.
     pub(crate) precopy_bytes: u64,
-    /// Whether pre-copy is directed by orders.
-    pub(crate) is_ordered: bool,
-    /// Whether the source may begin it while this host prepares.
+    /// Whether the source may begin pre-copy while this host prepares.
     pub(crate) has_head_start: bool,
     /// Whether post-copy from the source is likely.
     pub(crate) expects_postcopy: bool,
@@ -263,10 +220,51 @@ impl<'a> ArrivalPlan<'a> {
             source_cpu: None,
             checkpoint: None,
             precopy_bytes: 0,
-            is_ordered: false,
             has_head_start: false,
             expects_postcopy: false,
             may_defer: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_host::workload::Workload;
+    use pmig_state::image::data;
+    use pmig_state::image::tree::Tree;
+
+    #[test]
+    fn flags_for_data_need_a_workload() {
+        let mut tree = Tree::default();
+        data::set_workload(&mut tree, Some(Workload::default()));
+        let survey = Survey {
+            records: tree.to_records(),
+            ..Survey::default()
+        };
+        let mut plan = Plan::new(MigrateRequest::of(Target::Process(5)));
+        plan.request.left_dirs.push("/a".into());
+        assert_eq!(plan.ensure_flags_apply(&survey), Ok(()));
+        let plain = plan.ensure_flags_apply(&Survey::default());
+        assert_eq!(
+            plain.map_err(|failure| failure.code),
+            Err(FailureCode::NotMovable)
+        );
+    }
+
+    #[test]
+    fn ssh_leaves_no_ties_and_still_protects_a_parent() {
+        let mut plan = Plan::new(MigrateRequest::of(Target::Process(5)));
+        plan.request.host = "b".into();
+        assert_eq!(
+            (plan.home(), plan.survey_options().without_view),
+            (HomeMode::Auto, false)
+        );
+        plan.request.host = "root@b".into();
+        assert_eq!(
+            (plan.home(), plan.survey_options().without_view),
+            (HomeMode::Never, true)
+        );
+        assert!(plan.protects_parent());
     }
 }

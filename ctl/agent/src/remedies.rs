@@ -23,7 +23,7 @@ pub(crate) fn spell_out(obstacles: &mut [ObstacleReport], plan: &Plan, records: 
     let Some(workload) = tree.as_ref().and_then(data::workload) else {
         return;
     };
-    let has_flags = !plan.options.home.is_drain() && !plan.options.is_unattended;
+    let has_flags = !plan.request.home.is_drain() && !plan.is_unattended;
     for report in obstacles.iter_mut().filter(|report| is_of_data(report)) {
         if let Some(remedy) = remedy(report, workload, has_flags) {
             report.hint = printable(&remedy);

@@ -2,31 +2,21 @@
 //! Translates the UIDs and GIDs in what the source sends. See [`renumber`].
 
 use crate::host::common::own_tree;
+use crate::peer;
 use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
+use pmig_net::link::Link;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
-use pmig_state::earlier_peer;
 use pmig_state::image::data;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts::renumber;
-use pmig_state::resources::accounts::table;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::id_map::IdMap;
 use std::borrow::Cow;
-
-impl Survey {
-    /// Adds the request for the destination's accounts to this host's encoded `facts`, if a service may need them.
-    pub(crate) fn request_accounts(&self, facts: Vec<u8>) -> Result<Vec<u8>, Failure> {
-        match self.has_workload() {
-            true => table::request(&facts).map_err(system_error("the accounts")),
-            false => Ok(facts),
-        }
-    }
-}
 
 /// How the accounts of a service differ on its destination. The default changes nothing.
 #[derive(Clone, Debug, Default)]
@@ -37,15 +27,14 @@ pub(crate) struct Renumbering {
 }
 
 impl Renumbering {
-    /// Takes the `version` and the host `facts` of the destination.
-    pub(crate) fn of(
-        survey: &Survey,
-        plan: &Plan,
-        version: &str,
-        facts: &[u8],
-    ) -> Result<Self, Failure> {
-        let map = renumber::towards(facts).map_err(system_error("the accounts"))?;
-        let Some(map) = map.filter(|map| *map != IdMap::default() && !survey.is_odd) else {
+    /// Asks the destination on `link` for its accounts, if a service may need them.
+    pub(crate) fn of(survey: &Survey, plan: &Plan, link: &Link) -> Result<Self, Failure> {
+        if !survey.has_workload() || survey.is_odd {
+            return Ok(Self::default());
+        }
+        let map = peer::accounts(link)?.map(|accounts| renumber::towards(&accounts));
+        let map = map.transpose().map_err(system_error("the accounts"))?;
+        let Some(map) = map.filter(|map| *map != IdMap::default()) else {
             return Ok(Self::default());
         };
         let tree = own_tree(&survey.records)?;
@@ -54,12 +43,11 @@ impl Renumbering {
             return Ok(Self::default());
         }
         let hindrance = if plan
-            .grouped()
+            .member
+            .as_ref()
             .is_some_and(|member| member.shares_with_container)
         {
             Some("it shares files with a container")
-        } else if !earlier_peer::renumbers(version) {
-            Some("the destination could not give it back before pmig 0.11.0")
         } else if let Some(cause) = renumber::hindrance(&tree) {
             Some(cause)
         } else {

@@ -2,6 +2,7 @@
 //! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
 //! users may only migrate, checkpoint and restore their own processes, and attach to their terminals.
 
+use pmig_proto::read_body;
 use pmig_relay::poll;
 use std::fs;
 use std::fs::Permissions;
@@ -29,11 +30,9 @@ use pmig_net::transport::Caller;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_sys::net::rights;
 
 use crate::agent::Agent;
-use crate::api::extension::Extension;
 use crate::api::Event;
 use crate::api::Reply;
 use crate::api::Request;
@@ -153,10 +152,7 @@ fn answer(
     let patience = is_over_limit.then_some(REQUEST_LIMIT);
     stream.set_read_timeout(patience).map_err(&lost)?;
     stream.set_write_timeout(patience).map_err(&lost)?;
-    let (request, extension) = Extension::receive::<Request>(&mut stream)?;
-    let order = |request, options, placement| {
-        MigrateOrder::new(uid, request, options, placement, extension.clone())
-    };
+    let request: Request = read_body(&mut stream)?;
     let reply = match (request, uid) {
         (request, _) if is_over_limit => {
             // Its sender would get `EPIPE` instead of the reply.
@@ -165,36 +161,29 @@ fn answer(
             }
             Err(Failure::new(FailureCode::Busy, format!("you already have {MAX_PER_USER} requests open")))
         }
-        (Request::Migrate(request), _) => order(request, MigrateOptions::default(), None).run(agent, &stream),
-        (Request::MigrateWith(request, options), _) => order(request, options, None).run(agent, &stream),
-        (Request::Place(request, options, placement), _) => order(request, options, Some(placement)).run(agent, &stream),
+        (Request::Migrate(request), uid) => MigrateOrder { uid, request: *request }.run(agent, &stream),
         (Request::Cluster(query), uid) => return cluster::requests::query(agent, uid, &query, &mut stream),
         (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
             Ok(attachment) => return lend(agent, attachment, &mut stream),
             Err(failure) => Err(failure),
         },
-        (Request::Checkpoint(request), uid) => checkpoint::requests::checkpoint(agent, uid, request, &extension, &stream),
-        (Request::Restore(request), uid) => match checkpoint::requests::restore(agent, uid, &request, &extension, &stream) {
+        (Request::Checkpoint(request), uid) => checkpoint::requests::checkpoint(agent, uid, request,  &stream),
+        (Request::Restore(request), uid) => match checkpoint::requests::restore(agent, uid, &request,  &stream) {
             Ok(()) => return Ok(()),
             Err(failure) => Err(failure.sanitized()),
         },
         (Request::Schedules { remove }, uid) => {
             let removed = remove.map_or(Ok(()), |pid| schedules::remove(agent, pid, uid));
             let list = |()| schedules::list(agent, uid).map_err(pmig_proto::system_error("the schedules"));
-removed.and_then(list).map(Reply::Schedules)
+            removed.and_then(list).map(Reply::Schedules)
         }
         (_, Some(_)) => Err(denied(
             "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",
         )),
-        (Request::MigrateWithoutView(request), None) => {
-            let options = MigrateOptions { without_view: true, without_homefs: true, ..MigrateOptions::default() };
-            order(request, options, None).run_here(agent, &stream)
-        }
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
-        (Request::Recall, None) => return recall::home::serve(agent, &mut stream, false, &extension.accepted),
-        (Request::PlanRecall, None) => return recall::home::serve(agent, &mut stream, true, &extension.accepted),
+        (Request::Recall { is_dry, accepted }, None) => recall::home::run(agent, &stream, is_dry, &accepted).map(Reply::Recalled),
         (Request::Away, None) => away::list(agent).map(Reply::Away).map_err(pmig_proto::system_error("the ownership records")),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {

@@ -16,8 +16,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
-use serde_json::Map;
-use serde_json::Value;
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
@@ -30,9 +28,6 @@ use std::time::UNIX_EPOCH;
 
 const SCHEMA: Schema = Schema(1);
 const FILE_NAME: &str = "residents.json";
-
-/// The key of a [`JobInfo`] among the host facts of a `Hello`, where earlier releases ignore it.
-const KEY: &str = "job";
 
 /// As many as `--max-migrations` allows.
 const MAX_EXPECTED: usize = 256;
@@ -69,17 +64,14 @@ impl JobInfo {
         }
     }
 
-    pub(crate) fn add_to(&self, facts: Vec<u8>) -> Vec<u8> {
-        let add = || {
-            let mut all: Map<String, Value> = serde_json::from_slice(&facts)?;
-            all.insert(KEY.to_owned(), serde_json::to_value(self)?);
-            serde_json::to_vec(&all)
-        };
-        add().unwrap_or(facts)
+    /// Encodes it for a `Hello`.
+    pub(crate) fn encode(&self) -> io::Result<Vec<u8>> {
+        Ok(serde_json::to_vec(self)?)
     }
 
-    pub(crate) fn among(facts: &[u8]) -> Option<Self> {
-        let own = Self::deserialize(serde_json::from_slice::<Value>(facts).ok()?.get(KEY)?).ok()?;
+    /// Decodes a peer's, if it is within bounds.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let own: Self = serde_json::from_slice(bytes).ok()?;
         let node = own.ticket.as_ref().map_or(0, |ticket| ticket.node.len());
         (own.home.len() + node + own.labels.join(" ").len() <= 512
             && (0.0..1e3).contains(&own.relay_cost))
@@ -289,18 +281,5 @@ mod tests {
         let all = all.lock().all.clone();
         crate::golden::assert_covers("state/residents.json", &SCHEMA.tag_all(&all));
         assert_eq!((all[0].info.home.as_str(), all[0].info.moves), ("node1", 1));
-    }
-
-    #[test]
-    fn a_job_travels_among_the_facts_as_in_release_0_3_0() {
-        let name = "messages/job-facts.json";
-        let released = crate::golden::bytes(name);
-        let info = JobInfo::among(&released).expect("a job");
-        assert_eq!(info.home, "node1");
-        let mut facts: Map<String, Value> = serde_json::from_slice(&released).expect("JSON");
-        facts.remove(KEY);
-        let written = info.add_to(serde_json::to_vec(&facts).expect("JSON"));
-        let written: Value = serde_json::from_slice(&written).expect("JSON");
-        crate::golden::assert_covers(name, &written);
     }
 }

@@ -37,17 +37,17 @@ pub(crate) fn enforce(
 pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
     let mut implied = Vec::new();
     // Nothing stays on a drained host that could change or lock a file.
-    if plan.options.home.is_drain() {
+    if plan.request.home.is_drain() {
         implied.extend([&source::INOTIFY_LEAVES, &source::FILE_LOCK_LEAVES]);
     }
-    if plan.options.home == HomeMode::Sever {
+    if plan.request.home == HomeMode::Sever {
         implied.extend([&source::DIRECTORY_STAYS, &source::LOCAL_SERVICES]);
     }
     // To name a host is to ask that the sockets be there, and peers that do not follow get an error.
-    if !plan.options.is_unattended || has(all, &source::ADDRESS_MOVES) {
+    if !plan.is_unattended || has(all, &source::ADDRESS_MOVES) {
         implied.extend([&source::LISTENER_LEAVES, &source::ADDRESS_CHANGES]);
     }
-    let accepted = (!plan.options.is_unattended).then_some(plan.accepted.as_slice());
+    let accepted = (!plan.is_unattended).then_some(plan.request.accepted.as_slice());
     implied.extend(of_kernels(all));
     enforce(all, accepted, &implied);
 }
@@ -76,13 +76,14 @@ fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::migrate::MigrateRequest;
     use pmig_host::found::Found;
     use pmig_proto::Target;
 
     const OF_PEERS: [&str; 2] = ["listener-leaves", "address-changes"];
 
     fn judged(kinds: &[&'static Obstacle], change: impl FnOnce(&mut Plan)) -> ObstacleReport {
-        let mut plan = Plan::of(Target::Process(1));
+        let mut plan = Plan::new(MigrateRequest::of(Target::Process(1)));
         change(&mut plan);
         let mut all = Vec::from_iter(kinds.iter().map(|kind| Found::new(kind, "x").report()));
         enforce_plan(&mut all, &plan);
@@ -107,15 +108,17 @@ mod tests {
         for risk in &risks {
             let others = risks.iter().filter(|other| *other != risk);
             let refused = judged(&[risk], |plan| {
-                plan.accepted = others.map(|other| other.code.into()).collect()
+                plan.request.accepted = others.map(|other| other.code.into()).collect()
             });
             assert!(refused.refuses(), "{refused:?}");
             assert!(
                 refused.hint.ends_with(&format!("--accept {}", risk.code)),
                 "{refused:?}"
             );
-            assert!(!judged(&[risk], |plan| plan.accepted = vec![risk.code.into()]).refuses());
-            let unattended = judged(&[risk], |plan| plan.options.is_unattended = true);
+            assert!(!judged(&[risk], |plan| plan.request.accepted =
+                vec![risk.code.into()])
+            .refuses());
+            let unattended = judged(&[risk], |plan| plan.is_unattended = true);
             assert!(
                 unattended.refuses() && unattended.hint == risk.hint,
                 "{unattended:?}"
@@ -126,7 +129,7 @@ mod tests {
     #[test]
     fn only_a_user_takes_a_socket_away_from_its_peers() {
         for risk in OF_PEERS.map(|code| obstacle::find(code).expect("a code")) {
-            let unattended = |plan: &mut Plan| plan.options.is_unattended = true;
+            let unattended = |plan: &mut Plan| plan.is_unattended = true;
             assert!(!judged(&[risk], |_| {}).refuses());
             assert!(judged(&[risk], unattended).refuses());
             assert!(!judged(&[risk, &source::ADDRESS_MOVES], unattended).refuses());
@@ -135,7 +138,7 @@ mod tests {
 
     #[test]
     fn other_obstacles_keep_their_severity() {
-        assert!(judged(&[&source::SOCKET], |plan| plan.accepted =
+        assert!(judged(&[&source::SOCKET], |plan| plan.request.accepted =
             vec!["socket".into()])
         .refuses());
         assert!(!judged(&[&source::TIE_PIPE], |_| {}).refuses());
@@ -143,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_recall_accepts_what_it_undoes_and_what_it_is_told() {
-        let recalls = |plan: &mut Plan| plan.accepted = of_recall(&["container-stays".into()]);
+        let recalls =
+            |plan: &mut Plan| plan.request.accepted = of_recall(&["container-stays".into()]);
         assert!(!judged(&[&source::PACKET_LEAVES], recalls).refuses());
         assert!(!judged(&[&source::CONTAINER_STAYS], recalls).refuses());
         assert!(judged(&[&source::DIRECTORY_STAYS], recalls).refuses());
@@ -151,7 +155,7 @@ mod tests {
 
     #[test]
     fn severing_accepts_only_what_it_asks_for() {
-        let severs = |plan: &mut Plan| plan.options.home = HomeMode::Sever;
+        let severs = |plan: &mut Plan| plan.request.home = HomeMode::Sever;
         assert!(!judged(&[&source::DIRECTORY_STAYS], severs).refuses());
         assert!(judged(&[&source::OVERLAY_MOVES], severs).refuses());
     }

@@ -11,10 +11,8 @@ use crate::history::name_of;
 use crate::plan::Plan;
 use crate::way_back;
 use pmig_host::process::cgroup_of;
-use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
 use pmig_proto::Owner;
@@ -27,12 +25,12 @@ pub(crate) fn with_ticket<T>(
     plan: &Plan,
     migrate: impl FnOnce(&Plan) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let is_recallable =
-        plan.user.is_none() && (plan.is_recallable || plan.options.home == HomeMode::Temporary);
-    if is_recallable && plan.options.home == HomeMode::Temporary {
+    let is_recallable = plan.user.is_none()
+        && (plan.request.is_recallable || plan.request.home == HomeMode::Temporary);
+    if is_recallable && plan.request.home == HomeMode::Temporary {
         way_back::check(agent, plan)?;
     }
-    let is_due = !plan.dry_run && (is_recallable || plan.job.ticket.is_some());
+    let is_due = !plan.request.dry_run && (is_recallable || plan.job.ticket.is_some());
     let Some(state) = agent.machine.state_directory().filter(|_| is_due) else {
         return migrate(plan);
     };
@@ -44,11 +42,11 @@ pub(crate) fn with_ticket<T>(
     }
     if is_recallable {
         let flags = Flags {
-            copies: plan.copies,
-            bandwidth: plan.bandwidth,
-            severs: plan.options.home == HomeMode::Sever,
+            copies: plan.request.copies,
+            bandwidth: plan.request.bandwidth,
+            severs: plan.request.home == HomeMode::Sever,
         };
-        match plan.target {
+        match plan.request.target {
             Target::Process(pid) if !is_in_container(&cgroup_of(pid).map_err(&failed)?) => {
                 let id = MigrationId::random()
                     .map_err(io::Error::other)
@@ -70,13 +68,12 @@ pub(crate) fn with_ticket<T>(
         return migrate(&plan);
     };
     let id = ticket.id;
-    let address = PeerAddress::parse(&plan.host, plan.port)
-        .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    let address = plan.request.address()?;
     tickets
         .save(&Departure {
             ticket,
             address,
-            name: name_of(&plan.target),
+            name: name_of(&plan.request.target),
         })
         .map_err(&failed)?;
     migrate(&plan).inspect_err(|failure| {

@@ -5,10 +5,10 @@
 use crate::agent::Agent;
 use crate::api::checkpoint::CheckpointRequest;
 use crate::api::checkpoint::PEER;
+use crate::api::migrate::MigrateRequest;
 use crate::config::Config;
 use crate::plan::Plan;
 use pmig_host::process_tree;
-use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -33,12 +33,10 @@ pub(crate) fn allowed_hosts<'a>(config: &'a Config, user: &'a User) -> impl Fn(&
 
 /// Marks a migration as a user's, so that both hosts confine it.
 pub(crate) fn confine(user: &User, plan: &mut Plan) -> Result<(), Failure> {
-    let options = &mut plan.options;
-    if !options.copy_dirs.is_empty() {
+    if !plan.request.copy_dirs.is_empty() {
         return Err(denied("only root may copy directories"));
     }
     plan.user = Some(user.clone());
-    (options.without_directories, options.without_homefs) = (true, true);
     Ok(())
 }
 
@@ -69,29 +67,34 @@ fn is_reaped(pid: u32) -> bool {
     procfs::stat::Stat::read(pid).is_err_and(|error| gone::is_gone(&error))
 }
 
-pub(crate) fn for_migration(agent: &Agent, uid: u32, plan: &Plan) -> Result<User, Failure> {
-    check_migration(admit(agent, uid, &plan.host)?, plan)
+pub(crate) fn for_migration(
+    agent: &Agent,
+    uid: u32,
+    request: &MigrateRequest,
+) -> Result<User, Failure> {
+    check_migration(admit(agent, uid, &request.host)?, request)
 }
 
 /// Like [`for_migration`], but the caller applies [`allowed_hosts`].
-pub(crate) fn for_placement(uid: u32, plan: &Plan) -> Result<User, Failure> {
+pub(crate) fn for_placement(uid: u32, request: &MigrateRequest) -> Result<User, Failure> {
     let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
-    check_migration(user, plan)
+    check_migration(user, request)
 }
 
-fn check_migration(user: User, plan: &Plan) -> Result<User, Failure> {
-    if plan.copies.is_some()
-        || !plan.addresses.is_empty()
-        || plan.store.is_some()
-        || matches!(plan.target, Target::Container(_))
-        || PeerAddress::parse(&plan.host, plan.port).is_ok_and(|peer| peer.is_by_ssh())
+fn check_migration(user: User, request: &MigrateRequest) -> Result<User, Failure> {
+    if request.copies.is_some()
+        || !request.addresses.is_empty()
+        || request.store.is_some()
+        || matches!(request.target, Target::Container(_))
+        || request.is_by_ssh()
+        || request.without_view
     {
         return Err(denied("only root may copy files, move addresses, use a page store or ssh, or have the agent look up a container"));
     }
-    if !plan.companions.is_empty() {
+    if !request.companions.is_empty() {
         return Err(denied("only root may migrate several targets at once"));
     }
-    ensure_own(&user, &plan.target).map(|()| user)
+    ensure_own(&user, &request.target).map(|()| user)
 }
 
 pub(crate) fn for_checkpoint(

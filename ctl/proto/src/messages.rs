@@ -49,8 +49,23 @@ pub enum Purpose {
     /// A query for the processes that have migrated to the callee.
     Processes,
     /// A request to migrate the job that has the file server with this ID to its home node.
-    /// With [`MigrationId::HIDDEN`], the next message says which job to migrate, and where.
-    Recall(MigrationId),
+    RecallVisitor(MigrationId),
+    /// A request to migrate a job of which the caller is the home node.
+    Migration,
+    /// A request to send back what the caller has drained.
+    Recall,
+    /// A query for the owner of a workload.
+    Ownership,
+    /// A query whether the callee has the data of a workload.
+    Custody,
+    /// The forwarded clients of a workload.
+    Forwarding,
+    /// The logs of a visit, for the workload's home.
+    Logs,
+    /// A check that the callee would obey a recall, and could send something back.
+    WayBack,
+    /// A check that the callee can connect to the caller.
+    CallBack,
     /// A second connection beside that for [`Self::Tie`], which both agents hand to their ends of the relay.
     Direct(MigrationId, u32),
 }
@@ -73,6 +88,8 @@ pub struct Hello {
     pub port: u16,
     /// The calling host's encoded facts.
     pub facts: Vec<u8>,
+    /// For a migration, the encoded placement history of the job.
+    pub job: Vec<u8>,
     /// The cluster's certificate revocation list, signed by its CA.
     pub revoked: Vec<u8>,
 }
@@ -110,6 +127,16 @@ pub struct TimeReply {
 }
 body!(TimeReply, TimeReply);
 
+/// Requests the destination's local accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountsRequest;
+body!(AccountsRequest, AccountsRequest);
+
+/// The encoded accounts; `None` if the caller may not act as root there, or they do not fit into a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accounts(pub Option<Vec<u8>>);
+body!(Accounts, Accounts);
+
 /// Offers a process for admission. The records of its survey follow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
@@ -129,6 +156,26 @@ body!(Offer, Offer);
 pub struct Obstacles(pub Vec<ObstacleReport>);
 body!(Obstacles, Obstacles);
 
+/// Tells the destination to stage the replicas of the offered workload's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StageData;
+body!(StageData, StageData);
+
+/// Whether the destination takes a replica, for each item of the data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataStaged(pub Vec<bool>);
+body!(DataStaged, DataStaged);
+
+/// Tells the destination to put the replicas of a group's member at their paths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlaceData;
+body!(PlaceData, PlaceData);
+
+/// The answer to [`PlaceData`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataPlaced;
+body!(DataPlaced, DataPlaced);
+
 /// Tells the destination to create the vessels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
@@ -139,9 +186,9 @@ pub struct Prepare {
     /// Length of the archive that follows, from which the container engine creates the container.
     pub container: u64,
     /// Bytes of memory that the source would pre-copy; 0 for none.
-    pub ahead: u64,
+    pub precopy_bytes: u64,
     /// The processes may resume before their pre-copied pages are installed, and post-copy is likely.
-    pub later: bool,
+    pub expects_postcopy: bool,
     /// The directory of the page store, the same on both hosts.
     pub store: Option<PathBuf>,
     /// The number of page streams, at most `MAX_STREAMS`.
@@ -149,11 +196,19 @@ pub struct Prepare {
 }
 body!(Prepare, Prepare);
 
+/// The first answer to a [`Prepare`] with pre-copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeadStart {
+    /// How much may be sent before [`Prepared`].
+    pub bytes: u64,
+}
+body!(HeadStart, HeadStart);
+
 /// The answer to [`Prepare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepared {
     /// Whether the destination has room for pre-copied memory, which then follows on the page streams.
-    pub ahead: bool,
+    pub has_room: bool,
 }
 body!(Prepared, Prepared);
 
@@ -167,24 +222,63 @@ pub struct Capture {
 }
 body!(Capture, Capture);
 
-/// The blocks of the offered files that the destination needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
-    /// Bytes of [`pmig_wire::filesync::Blocks`] records that follow; 0 if no file is needed.
-    pub length: u64,
+/// A message that announces the record stream that follows it.
+pub trait Announcement: Body {
+    /// Announces so many bytes.
+    fn new(length: u64) -> Self;
+    /// Returns the announced bytes.
+    fn length(&self) -> u64;
 }
-body!(Wanted, Wanted);
 
-/// From the source: all pages are sent. From the destination: pre-copy is complete.
+macro_rules! announcement {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub struct $name(u64);
+        body!($name, $name);
+
+        impl Announcement for $name {
+            fn new(length: u64) -> Self {
+                Self(length)
+            }
+
+            fn length(&self) -> u64 {
+                self.0
+            }
+        }
+    };
+}
+
+announcement! {
+    /// The blocks of the offered files that the destination needs, as [`pmig_wire::filesync::Blocks`] records.
+    Wanted
+}
+announcement! {
+    /// Requests a part of a private copy, or of a container's image or log. An empty request ends the exchange.
+    Fetch
+}
+announcement! {
+    /// The answer to [`Fetch`].
+    Fetched
+}
+
+/// The outcome of pre-copy on the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Precopied {
+    /// So many pages have arrived.
+    Pages(u64),
+    /// All memory has to be sent again.
+    Discarded,
+}
+body!(Precopied, Precopied);
+
+/// All pages of the frozen processes are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagesSent {
-    /// The number of pages. The destination reports fewer than were sent if it ran out of room.
+    /// Their number.
     pub pages: u64,
 }
 body!(PagesSent, PagesSent);
-
-/// The note in [`Ready`] by which the source knows that the ties which it has found are gone.
-pub const CAME_HOME: &str = "the process has taken its deputy's place, and is no longer relayed";
 
 /// The process is restored and parked, and stays parked until the decision is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +287,10 @@ pub struct Ready {
     pub pid: u32,
     /// Differences on the destination that the process could notice.
     pub notes: Vec<String>,
+    /// The shared file systems that the home node serves to it.
+    pub served_shares: Vec<String>,
+    /// Whether it has taken its deputy's place, which ends its ties.
+    pub came_home: bool,
 }
 body!(Ready, Ready);
 
@@ -213,21 +311,21 @@ body!(Running, Running);
 
 /// Post-copy is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Supplied;
-body!(Supplied, Supplied);
-
-/// [`Supplied`] for a source whose facts have `stages_memory`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SuppliedAfter {
+pub struct Supplied {
     /// For how long at least one thread has waited for a page, in microseconds.
     pub page_wait_us: u64,
 }
-body!(SuppliedAfter, Supplied);
+body!(Supplied, Supplied);
 
-/// The source has killed its frozen copy: the destination may forget the migration. From the destination: the arrival is settled.
+/// The source has killed its frozen copy: the destination may forget the migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released;
 body!(Released, Released);
+
+/// The destination has synced the arrival, and told its supervisor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settled;
+body!(Settled, Settled);
 
 /// Queries the outcome of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Migration options that are not part of the base request, whose released format is fixed.
+//! What decides which ties, files and directories a survey selects.
 
 use std::path::PathBuf;
 
@@ -35,53 +35,31 @@ impl HomeMode {
     }
 }
 
-/// Options beside those of [`crate::MigrateExtras`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MigrateOptions {
+/// The part of a plan that the capture of state reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SurveyOptions {
     /// What happens to ties.
     pub home: HomeMode,
     /// Directories whose trees are copied, beside the working directories. The paths are absolute.
     pub copy_dirs: Vec<PathBuf>,
-    /// No tree can be copied: the destination is too old, or the request is not root's. Set by the agent.
-    #[serde(skip)]
-    pub without_directories: bool,
-    /// No single directories can be served, for the same reasons.
-    #[serde(skip)]
-    pub without_homefs: bool,
-    /// The destination is too old for a view, or is reached by ssh.
-    #[serde(skip)]
+    /// The processes get no view of this host: the request says so, or the destination is reached by ssh.
     pub without_view: bool,
-    /// `home` is `Never` only because ssh cannot carry a relay, and was a mode that protects a waiting parent.
-    #[serde(skip)]
-    pub without_deputy: bool,
-    /// The destination is too old for private copies.
-    #[serde(skip)]
-    pub without_private_copies: bool,
-    /// The destination has another vDSO.
-    #[serde(skip)]
-    pub redirects_vdso: bool,
     /// The processes go into a checkpoint.
-    #[serde(skip)]
     pub is_checkpoint: bool,
-    /// An unprivileged user has asked for that checkpoint.
-    #[serde(skip)]
+    /// The request is not root's.
     pub is_unprivileged: bool,
-    /// The migration is by `run` or by the balancer, which take no flags and move no companions.
-    #[serde(skip)]
+    /// The migration is by `run` or by the balancer.
     pub is_unattended: bool,
-    /// The container moves together with another of its pod, which brings what they share.
-    #[serde(skip)]
-    pub is_follower: bool,
 }
 
-impl MigrateOptions {
-    /// Returns whether the destination can ask for private copies of installed files.
-    pub fn offers_private_copies(&self) -> bool {
-        !self.without_private_copies && !self.is_checkpoint
+impl SurveyOptions {
+    /// Returns whether trees can be copied. On another host only root may create them.
+    pub fn copies_directories(&self) -> bool {
+        self.is_checkpoint || !self.is_unprivileged
     }
 
-    /// Returns whether a process is refused if its parent would take it for killed.
-    pub fn protects_parent(&self) -> bool {
-        self.without_deputy || !matches!(self.home, HomeMode::Never | HomeMode::Sever)
+    /// Returns whether single directories can be served to processes that have no view.
+    pub fn serves_directories(&self) -> bool {
+        !(self.is_checkpoint || self.is_unprivileged || self.without_view)
     }
 }

@@ -9,7 +9,6 @@ use pmig_wire::netlink;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fmt;
-use std::net::IpAddr;
 
 /// Which side of a migration this host is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -78,15 +77,6 @@ pub enum StrategyName {
     Hybrid,
     /// Write memory to a shared directory (`--store`), from which the destination pages it in on demand
     Flush,
-}
-
-/// Host resources that the user wants moved with the processes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MigrateExtras {
-    /// Which files to copy. With `None`, only tmpfs files are copied.
-    pub copies: Option<CopyMode>,
-    /// IP addresses to move, in addition to those that belong to the processes alone.
-    pub addresses: Vec<IpAddr>,
 }
 
 /// An administrator's decision about the copy on this host.
@@ -165,23 +155,6 @@ pub struct MigrationReport {
     pub notes: Vec<String>,
     /// Obstacles that are only notes.
     pub obstacles: Vec<ObstacleReport>,
-}
-
-/// The entry of [`MigrationReport::phases`] that carries the page wait: a new field would change the released encoding.
-const PAGE_WAIT: &str = "page-wait";
-
-impl MigrationReport {
-    /// Records for how many microseconds threads have waited for pages after the thaw.
-    pub fn set_page_wait(&mut self, time_us: u64) {
-        let phase = PAGE_WAIT.to_owned();
-        self.phases.push(PhaseTime { phase, time_us });
-    }
-
-    /// Removes and returns what [`Self::set_page_wait`] has recorded.
-    pub fn take_page_wait(&mut self) -> Option<u64> {
-        let index = self.phases.iter().position(|one| one.phase == PAGE_WAIT)?;
-        Some(self.phases.remove(index).time_us)
-    }
 }
 
 /// How long a phase took.

@@ -4,6 +4,7 @@
 use crate::cli::directories::parse_directory;
 use crate::cli::duration::parse_duration;
 use crate::cli::names::parse_target;
+use crate::cli::shared::RiskArgs;
 use clap::Args;
 use pmig_checkpoint::encryption;
 use pmig_proto::CopyMode;
@@ -59,6 +60,12 @@ pub struct CheckpointArgs {
     /// Give up after this time; the processes then go on
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
+    /// Also save the data directories of a service, as `explain` lists them
+    #[arg(long)]
+    pub with_data: bool,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
 }
 
 /// Arguments of `inspect`: a checkpoint to read.
@@ -95,6 +102,9 @@ pub struct RestoreArgs {
     /// A batch system has ended all other copies; passed by `pmigctl slurm`
     #[arg(long, hide = true)]
     pub requeued: bool,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
 }
 
 /// Arguments of `slurm`.

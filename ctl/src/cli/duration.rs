@@ -8,7 +8,7 @@ const INFINITY: Duration = Duration::from_millis(u64::MAX / 1000);
 
 /// Parses a time span such as `500ms`, `1.5s`, `1m30s`, `2min` or `infinity`. A number without a unit is in seconds. The result is rounded up to
 /// whole milliseconds, and is never zero.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let span = text.trim();
     if span == "infinity" {
         return Ok(INFINITY);

@@ -3,18 +3,18 @@
 
 mod checkpoint;
 mod cluster;
-mod companions;
 pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;
 mod exit;
-pub(crate) mod extension;
 mod names;
 pub(crate) mod obstacles;
 pub(crate) mod output;
 pub(crate) mod progress;
 mod remedies;
 pub(crate) mod set_aside;
+mod shared;
+mod targets;
 
 pub use checkpoint::CheckpointArgs;
 pub use checkpoint::InputArgs;
@@ -22,19 +22,16 @@ pub use checkpoint::RestoreArgs;
 pub use checkpoint::SlurmArgs;
 pub use cluster::RunArgs;
 pub use cluster::WhereArgs;
-pub use duration::parse_duration;
-pub use extension::command;
-pub use output::print_failure;
-pub use output::print_json;
-pub use output::Document;
-pub use output::SCHEMA;
-pub use pmig_net::transport::address::DEFAULT_PORT;
-pub use pmig_proto::ExitStatus;
-pub use progress::Progress;
+use duration::parse_duration;
+pub(crate) use pmig_net::transport::address::DEFAULT_PORT;
+use shared::RateArgs;
+pub(crate) use shared::RiskArgs;
+use shared::WorkloadArgs;
+pub(crate) use shared::DEFAULT_STATE_DIR;
+use targets::Targets;
 
 use crate::cli::directories::parse_directory;
 use crate::cli::duration::parse_peer_timeout;
-use crate::cli::names::parse_target;
 use clap::error::ErrorKind;
 use clap::Args;
 use clap::CommandFactory;
@@ -63,8 +60,6 @@ use std::time::Duration;
 
 /// The default path of the local agent's request socket.
 pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
-/// The default directory of the agent's journal.
-pub const DEFAULT_STATE_DIR: &str = "/var/lib/pmig";
 
 /// Migrate running, unmodified processes between Linux hosts.
 #[derive(Parser, Debug)]
@@ -84,17 +79,27 @@ pub struct Cli {
     pub command: Command,
 }
 
+/// Returns the definition of the command line.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 impl Cli {
-    /// Rejects combinations of options that clap cannot check.
-    pub fn checked(self) -> Result<Self, clap::Error> {
-        let text = match &self.command {
-            Command::DoctorWith {
-                arguments,
-                self_test: false,
-            } => {
-                let command = Command::Doctor(arguments.clone());
-                return Ok(Self { command, ..self });
+    /// Sorts the positional arguments into targets and a host, and rejects combinations of options that clap cannot check.
+    pub fn checked(mut self) -> Result<Self, clap::Error> {
+        match &mut self.command {
+            Command::Migrate(arguments) => {
+                let words = &mut arguments.words;
+                arguments.host = words
+                    .pop_if(|last| !arguments.to_best || last.is_empty())
+                    .unwrap_or_default();
+                arguments.targets.extend(words)
             }
+            Command::Explain(arguments) => arguments.targets.extend(&arguments.words),
+            _ => Ok(()),
+        }
+        .map_err(|text| Self::command().error(ErrorKind::InvalidValue, text))?;
+        let text = match &self.command {
             Command::Migrate(own)
                 if own.home == HomeMode::Always
                     && (own.copy_files.is_some() || !own.copy_dirs.is_empty()) =>
@@ -211,6 +216,7 @@ pub enum TrustCommand {
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Migrate a process and its descendants to another host
+    #[command(override_usage = "pmigctl migrate [OPTIONS] <TARGET>... <HOST|--to-best>")]
     Migrate(MigrateArgs),
     /// Run a program on the best host of the cluster, with this terminal, working directory and exit status
     Run(RunArgs),
@@ -287,19 +293,8 @@ pub enum Command {
     History(HistoryArgs),
     /// Decide an in-doubt migration by hand: resume or kill the frozen copy on this host
     Resolve(ResolveArgs),
-    /// What [`Self::DoctorWith`] without `--self-test` is after [`Cli::checked`].
-    #[command(skip)]
-    Doctor(DoctorArgs),
     /// Check this host's setup and, with --peer, its compatibility with another host
-    #[command(name = "doctor")]
-    DoctorWith {
-        /// What to check
-        #[command(flatten)]
-        arguments: DoctorArgs,
-        /// Also save and restore built-in programs that check themselves, and describe this host for a bug report
-        #[arg(long)]
-        self_test: bool,
-    },
+    Doctor(DoctorArgs),
     /// Migrate all movable processes off a host
     Drain(DrainArgs),
     /// Accept incoming migrations again after a drain
@@ -310,6 +305,9 @@ pub enum Command {
         /// Show what would come home and what would not, and change nothing
         #[arg(long, requires = "recall")]
         dry_run: bool,
+        /// The accepted risks.
+        #[command(flatten)]
+        risks: RiskArgs,
     },
     /// Manage the cluster's TLS certificates, with which hosts authenticate each other
     #[command(subcommand)]
@@ -382,18 +380,18 @@ pub enum WaitCall {
 #[derive(Args, Clone, Debug)]
 pub struct MigrateArgs {
     /// What to migrate, with all descendants: a PID, the name of one running unit or program, `session:SID`,
-    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:[ENGINE/]NAME`
-    #[arg(value_parser = parse_target)]
-    pub target: Target,
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service`, `container:[ENGINE/]NAME` or `compose:PROJECT`. Several services and
+    /// containers move together, or not at all
+    #[arg(value_name = "TARGET", value_parser = Targets::parse)]
+    pub targets: Targets,
     /// Destination: `HOST[:PORT]` (name or address), or `USER@HOST` to connect over ssh
-    #[arg(
-        required_unless_present = "to_best",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(value_name = "HOST", required_unless_present = "to_best")]
+    words: Vec<String>,
+    /// The last of those words, after [`Cli::checked`].
+    #[arg(skip)]
     pub host: String,
     /// Choose the destination among the cluster's hosts, by CPU load, memory and ties
-    #[arg(long, conflicts_with_all = ["host", "to_port"])]
+    #[arg(long, conflicts_with = "to_port")]
     pub to_best: bool,
     /// The hosts to choose from.
     #[command(flatten)]
@@ -437,6 +435,12 @@ pub struct MigrateArgs {
     /// `2min`, `1m30s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
+    /// What moves with a service or container.
+    #[command(flatten)]
+    pub workload: WorkloadArgs,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
 }
 
 /// Arguments of `agent`.
@@ -482,9 +486,12 @@ pub struct HistoryArgs {
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
     /// What to check, with all descendants: a PID, the name of one running unit or program, `session:SID`,
-    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:[ENGINE/]NAME`
-    #[arg(value_parser = parse_target)]
-    pub target: Target,
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service`, `container:[ENGINE/]NAME` or `compose:PROJECT`
+    #[arg(value_name = "TARGET", value_parser = Targets::parse)]
+    pub targets: Targets,
+    /// Further services and containers
+    #[arg(value_name = "TARGET")]
+    pub(crate) words: Vec<String>,
     /// Also check for obstacles on this destination
     #[arg(long, value_name = "HOST", group = "destination")]
     pub to: Option<String>,
@@ -509,6 +516,12 @@ pub struct ExplainArgs {
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
+    /// What moves with a service or container.
+    #[command(flatten)]
+    pub workload: WorkloadArgs,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
 }
 
 /// Arguments of `resolve`.
@@ -539,6 +552,9 @@ pub struct DoctorArgs {
     /// Also check compatibility with this host
     #[arg(long, value_name = "HOST")]
     pub peer: Option<String>,
+    /// Also save and restore built-in programs that check themselves, and describe this host for a bug report
+    #[arg(long)]
+    pub self_test: bool,
     /// Port of the peer's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     pub to_port: u16,
@@ -610,6 +626,15 @@ pub struct DrainArgs {
     /// Time limit for each migration
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
+    /// The limit for the data of services and containers.
+    #[command(flatten)]
+    pub rate: RateArgs,
+    /// Let `undrain --recall` bring back what this drain moves, as --temporary does
+    #[arg(long)]
+    pub recallable: bool,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
 }
 
 /// Arguments of `completions`.
@@ -625,6 +650,29 @@ mod tests {
 
     #[test]
     fn definition_is_consistent() {
-        extension::command().debug_assert();
+        command().debug_assert();
+    }
+
+    #[test]
+    fn the_host_is_the_last_word_unless_it_is_chosen() {
+        for (line, host, companions) in [
+            ("migrate 5 b", "b", &[][..]),
+            ("migrate 5 6 --only 7 b", "b", &[6, 7]),
+            ("migrate 5 --to-best", "", &[]),
+            ("migrate 5 6 --to-best", "", &[6]),
+            ("explain 5 6 7 --to b", "", &[6, 7]),
+        ] {
+            let cli = Cli::try_parse_from(["pmigctl"].into_iter().chain(line.split(' ')));
+            let (targets, named) = match cli.and_then(Cli::checked).expect(line).command {
+                Command::Migrate(arguments) => (arguments.targets, arguments.host),
+                Command::Explain(arguments) => (arguments.targets, String::new()),
+                other => panic!("{other:?}"),
+            };
+            assert_eq!((targets.first.pid(), &*named), (5, host));
+            assert_eq!(
+                Vec::from_iter(targets.companions.iter().map(Target::pid)),
+                companions
+            );
+        }
     }
 }

@@ -2,7 +2,6 @@
 //! Obstacles as text: first the refusals, each with its remedy, then the notes. A cause is said once, followed by
 //! the other objects that have it.
 
-use crate::cli::extension;
 use crate::cli::remedies::GivenFlags;
 use pmig_core::admission;
 use pmig_core::obstacle::destination;
@@ -20,7 +19,7 @@ use std::sync::LazyLock;
 const MAX_NAMED: usize = 3;
 
 static GIVEN: LazyLock<GivenFlags> =
-    LazyLock::new(|| GivenFlags::parse(extension::command(), std::env::args_os()));
+    LazyLock::new(|| GivenFlags::parse(crate::cli::command(), std::env::args_os()));
 
 /// Whether every process gets this note between the two hosts. Results leave such notes out unless `-v` is given.
 pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {

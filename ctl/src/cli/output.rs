@@ -9,11 +9,11 @@ use std::io;
 use std::io::Write;
 
 /// Version of the JSON documents. It changes when a field changes its meaning or goes away, not when one is added.
-pub const SCHEMA: u32 = 1;
+pub(crate) const SCHEMA: u32 = 1;
 
 /// The envelope that `--json` prints.
 #[derive(Debug, Serialize)]
-pub struct Document<'a, T: Serialize> {
+pub(crate) struct Document<'a, T: Serialize> {
     /// [`SCHEMA`].
     pub schema: u32,
     /// The subcommand that ran.
@@ -24,7 +24,7 @@ pub struct Document<'a, T: Serialize> {
 }
 
 /// Prints `result` of `command` as one JSON document.
-pub fn print_json<T: Serialize>(command: &str, result: T) -> io::Result<()> {
+pub(crate) fn print_json<T: Serialize>(command: &str, result: T) -> io::Result<()> {
     let document = Document {
         schema: SCHEMA,
         command,
@@ -36,7 +36,7 @@ pub fn print_json<T: Serialize>(command: &str, result: T) -> io::Result<()> {
 }
 
 /// Prints `failure` as text to stderr, or as a JSON document with an `error` member to stdout.
-pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result<()> {
+pub(crate) fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result<()> {
     #[derive(Serialize)]
     struct Outcome<'a> {
         error: &'a Failure,

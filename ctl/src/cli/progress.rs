@@ -48,7 +48,7 @@ impl Meter {
 
 /// Displays the progress of a migration.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     silent: bool,
     name: String,
@@ -57,7 +57,7 @@ pub struct Progress {
 
 impl Progress {
     /// Creates a display labelled `name`. Nothing is shown if `silent`.
-    pub fn new(name: &str, silent: bool) -> Self {
+    pub(crate) fn new(name: &str, silent: bool) -> Self {
         let on_terminal = io::stderr().is_terminal() && !silent;
         let bar = on_terminal.then(|| {
             let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
@@ -83,7 +83,7 @@ impl Progress {
     }
 
     /// Shows that a phase has begun.
-    pub fn phase(&self, name: &str) {
+    pub(crate) fn phase(&self, name: &str) {
         *lock(&self.meter) = Meter::default();
         match &self.bar {
             Some(bar) => bar.set_message(name.to_owned()),
@@ -108,7 +108,7 @@ impl Progress {
     }
 
     /// Shows that `done` of `total` bytes have been transferred.
-    pub fn bytes(&self, done: u64, total: u64) {
+    pub(crate) fn bytes(&self, done: u64, total: u64) {
         if let Some(bar) = &self.bar {
             if bar.length().unwrap_or(0) == 0 && total > 0 {
                 bar.set_style(bar_style());
@@ -123,7 +123,7 @@ impl Progress {
     }
 
     /// Shows a progress event from the agent.
-    pub fn show(&self, event: pmig_proto::Progress) {
+    pub(crate) fn show(&self, event: pmig_proto::Progress) {
         match event {
             pmig_proto::Progress::Started(migration) => tracing::info!(%migration, "started"),
             pmig_proto::Progress::Phase(name) => self.phase(&name),
@@ -137,7 +137,7 @@ impl Progress {
     }
 
     /// Clears the bar.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }

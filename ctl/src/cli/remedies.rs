@@ -28,7 +28,6 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&destination::HOME_UNREACHABLE, "let the destination connect to that port"),
     (&source::DIRECTORY_LOST, "copy it with `pmigctl migrate --copy-dir`, or keep the home node: migrate without flags, or drain --temporary"),
     (&source::DIRECTORY_LOST, SHARE),
-    (&source::DATA_STAYS, SHARE),
     (&source::DATA_IMMOVABLE, "remove that cause, or copy it yourself and list it under [leave-dirs] in pmig.toml"),
     (&destination::DATA_IN_DOUBT, "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it"),
     (&source::VISIT_IMPOSSIBLE, "remove the cause in parentheses, or have the program close the file"),
@@ -40,7 +39,7 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::SELINUX_CONFINED, "stop it here, and start it on the destination"),
     (&source::PARENT_WAITS, "migrate the parent too"),
     (&source::RELAY_FORBIDDEN, "migrate it together with the processes that it is tied to"),
-    (&source::RELAY_MISSING, "install pmig-relay beside pmigctl or in /usr/libexec/pmig, and reload the module"),
+    (&source::RELAY_MISSING, "install pmig-relay beside pmigctl or in /usr/libexec/pmig"),
     (&source::HUGETLB, "have the program unlink the file after opening it (DPDK: --huge-unlink)"),
     (&source::ADDRESS_STAYS, CLOSE),
     (&source::CONNECTION_ROUTED, CLOSE),
@@ -151,7 +150,6 @@ fn is_pseudo_file(object: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::extension;
     use pmig_host::found::Found;
 
     fn remedy(line: &str, obstacle: &'static Obstacle, object: &str) -> String {
@@ -161,11 +159,11 @@ mod tests {
                 .chain(line.split(' '))
                 .map(OsString::from)
         };
-        extension::command()
+        crate::cli::command()
             .try_get_matches_from(words())
             .expect(line);
         let refusal = Found::new(obstacle, object).report();
-        GivenFlags::parse(extension::command(), words())
+        GivenFlags::parse(crate::cli::command(), words())
             .remedy(&refusal)
             .to_owned()
     }
@@ -217,7 +215,7 @@ mod tests {
 
     #[test]
     fn every_refusal_has_a_remedy_without_flags() {
-        let command = extension::command();
+        let command = crate::cli::command();
         let arguments = command
             .get_subcommands()
             .flat_map(clap::Command::get_arguments);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Arguments of `set-aside`.
 
-use crate::cli::DEFAULT_STATE_DIR;
+use crate::cli::shared::DEFAULT_STATE_DIR;
 use clap::Args;
 use std::path::PathBuf;
 

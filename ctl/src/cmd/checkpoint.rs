@@ -4,9 +4,8 @@
 use crate::cli::directories::copy_mode;
 use crate::cli::obstacles;
 use crate::cli::output;
+use crate::cli::progress::Progress;
 use crate::cli::CheckpointArgs;
-use crate::cli::ExitStatus;
-use crate::cli::Progress;
 use crate::cmd::context::Context;
 use crate::cmd::interrupt;
 use crate::cmd::migrate::in_milliseconds;
@@ -17,12 +16,12 @@ use crate::cmd::table;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
-use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::CheckpointReport;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
-use pmig_agent::client;
+use pmig_agent::client::Client;
+use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::file;
@@ -45,7 +44,6 @@ use std::time::Duration;
 pub(super) fn run(
     context: &Context,
     arguments: &CheckpointArgs,
-    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let path = arguments.path.as_path();
@@ -72,13 +70,15 @@ pub(super) fn run(
         stops: arguments.stop,
         forces: arguments.force,
         timeout_ms: arguments.timeout.map(in_milliseconds),
+        with_data: arguments.with_data,
+        accepted: arguments.risks.accept.clone(),
     };
     let progress = Progress::new(
         &format!("{} → {}", arguments.target, path.display()),
         context.json,
     );
     interrupt::catch()?;
-    let result = save(&context.socket, &request, extension, directory, &progress);
+    let result = save(&context.socket, &request, directory, &progress);
     progress.finish();
     let report = result?;
     match request.place {
@@ -128,16 +128,15 @@ pub(super) fn make_directory(path: &Path) -> Result<(), Failure> {
 pub(super) fn save(
     socket: &Path,
     request: &CheckpointRequest,
-    extension: &Extension,
     directory: &Path,
     progress: &Progress,
 ) -> Result<CheckpointReport, Failure> {
     let user =
         (request.place != Place::Stream).then(|| squashed::writer(directory, &request.target));
     let Some(user) = user.flatten() else {
-        return ask(socket, request, extension, directory, progress);
+        return ask(socket, request, directory, progress);
     };
-    let saved = user.impersonate(|| Ok(ask(socket, request, extension, directory, progress)));
+    let saved = user.impersonate(|| Ok(ask(socket, request, directory, progress)));
     saved
         .map_err(unwritable(directory))?
         .map_err(|failure| Failure {
@@ -152,13 +151,10 @@ pub(super) fn save(
 fn ask(
     socket: &Path,
     request: &CheckpointRequest,
-    extension: &Extension,
     directory: &Path,
     progress: &Progress,
 ) -> Result<CheckpointReport, Failure> {
-    let (client, show) = (client::connect_with(socket, extension)?, |event| {
-        progress.show(event)
-    });
+    let (client, show) = (Client::connect(socket)?, |event| progress.show(event));
     let _guard = interrupt::guard(&client)?;
     if request.place == Place::Series {
         make_directory(directory)?;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl completions <shell>`
 
-use crate::cli::extension;
 use crate::cli::CompletionsArgs;
 use pmig_proto::ExitStatus;
 use std::io;
@@ -13,7 +12,7 @@ pub(super) fn run(arguments: &CompletionsArgs) -> anyhow::Result<ExitStatus> {
     let mut buffer = Vec::new();
     clap_complete::generate(
         arguments.shell,
-        &mut extension::command(),
+        &mut crate::cli::command(),
         "pmigctl",
         &mut buffer,
     );

@@ -8,7 +8,7 @@ use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
 use nix::sys::wait::WaitStatus;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::Target;
@@ -87,9 +87,10 @@ fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<bool
     let (pid, signals) = (spawn_stopped(client, SigSet::empty())?, init.try_clone()?);
     let request = MigrateRequest {
         host: host.to_owned(),
+        without_view: true,
         ..MigrateRequest::of(Target::Process(pid.as_raw() as u32))
     };
-    match Client::connect(&context.socket).and_then(|agent| agent.migrate_without_view(request)) {
+    match Client::connect(&context.socket).and_then(|agent| agent.migrate(&request, drop)) {
         Ok(_) => kill(pid, Signal::SIGCONT)?,
         Err(failure) => {
             let _ = writeln!(

@@ -10,7 +10,7 @@ use crate::cmd::table;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
-use pmig_agent::peer;
+use pmig_agent::peer::Inspection;
 use pmig_agent::way_back;
 use pmig_cluster::offer::Node;
 use pmig_net::transport::address::PeerAddress;
@@ -23,7 +23,6 @@ use pmig_state::doctor::checks;
 use pmig_state::doctor::checks::Check;
 use pmig_state::doctor::checks::CheckStatus;
 use pmig_state::doctor::checks::DoctorPaths;
-use pmig_state::resources::accounts::table as account_table;
 use pmig_switchover::Workloads;
 use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::kernel::Kernel;
@@ -64,11 +63,7 @@ struct PeerDiagnosis {
 }
 
 /// Runs the checks and prints the results.
-pub(super) fn run(
-    context: &Context,
-    arguments: &DoctorArgs,
-    tests_itself: bool,
-) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<ExitStatus> {
     let module = module();
     let state_directory = context::state_directory();
     let places = DoctorPaths {
@@ -107,7 +102,7 @@ pub(super) fn run(
         }
         None => None,
     };
-    let self_test = tests_itself.then(|| SelfTest {
+    let self_test = arguments.self_test.then(|| SelfTest {
         system: self_test::describe_host(),
         checks: self_test::run(&context.socket),
     });
@@ -161,22 +156,28 @@ fn cluster_cpus(context: &Context) -> Option<Check> {
     checks::check_cluster_cpus(&Vec::from_iter(features.filter(|own| !own.is_empty())))
 }
 
-fn way_back_check(nodes: &[Node], facts: &[u8]) -> Check {
-    let (status, detail, hint) = match way_back::result(facts) {
-        Some(Ok(())) => (
+/// Has the peer at `address` connect back to this host's agent.
+fn way_back_check(context: &Context, address: &PeerAddress, nodes: &[Node]) -> Check {
+    let probe =
+        |local: &Node| way_back::probe(context.transport().as_ref(), address, local.address.port());
+    let (status, detail, hint) = match nodes.iter().find(|node| node.is_local).map(probe) {
+        Some(Ok(Ok(()))) => (
             CheckStatus::Ok,
             "the peer reaches this host's agent".into(),
             "",
         ),
-        Some(Err(cause)) => (
+        Some(Ok(Err(cause))) => (
             CheckStatus::Fail,
-            format!("the peer does not reach this host's agent: {cause}"),
+            format!(
+                "the peer does not reach this host's agent: {}",
+                cause.message
+            ),
             "open that TCP port in this host's firewall, and have the agent listen on that address",
         ),
-        None if nodes.iter().any(|node| node.is_local) => (
-            CheckStatus::Warn,
-            "not checked: the peer has not reported a result".into(),
-            "upgrade the peer to pmig 0.11.0 or later",
+        Some(Err(failure)) => (
+            CheckStatus::Fail,
+            format!("the peer has not answered: {}", failure.sanitized().message),
+            "",
         ),
         None => (
             CheckStatus::Warn,
@@ -187,10 +188,12 @@ fn way_back_check(nodes: &[Node], facts: &[u8]) -> Check {
     Check::new("way-back", status, detail, hint)
 }
 
-/// Names what keeps the two agents from each other, although this host reaches the peer, which has answered with `facts`.
-fn network_checks(address: &PeerAddress, nodes: &[Node], facts: &[u8]) -> Vec<Check> {
+/// Names what keeps the two agents from each other, although this host reaches the peer.
+fn network_checks(context: &Context, address: &PeerAddress) -> Vec<Check> {
+    // The checks of this host report the error, and that of the way back what it lacks.
+    let nodes = &members(context).unwrap_or_default();
     // The way back to a host that is reached by ssh is that connection.
-    let way_back = (!address.is_by_ssh()).then(|| way_back_check(nodes, facts));
+    let way_back = (!address.is_by_ssh()).then(|| way_back_check(context, address, nodes));
     let addresses = (address.host.as_str(), address.port).to_socket_addrs();
     let addresses = Vec::from_iter(addresses.into_iter().flatten());
     let peer = nodes
@@ -257,26 +260,17 @@ fn peer_checks(
     module: Option<&ModuleInfo>,
 ) -> anyhow::Result<Vec<Check>> {
     let here = HostFacts::collect(module)?;
-    let mut request = account_table::request(&here.to_bytes()?)?;
-    // The checks of this host report the error, and that of the way back what it lacks.
-    let nodes = members(context).unwrap_or_default();
-    if let Some(own) = nodes
-        .iter()
-        .find(|node| node.is_local && !address.is_by_ssh())
-    {
-        request = way_back::request(&request, own.address.port())?;
-    }
-    let there =
-        peer::facts_of(context.transport().as_ref(), address, request).and_then(|inspection| {
-            HostFacts::from_bytes(&inspection.facts)
-                .map(|there| (there, inspection.facts))
-                .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
-        });
+    let inspection = Inspection::begin(context.transport().as_ref(), address, here.to_bytes()?);
+    let there = inspection.and_then(|inspection| {
+        let facts = HostFacts::from_bytes(&inspection.facts)
+            .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))?;
+        Ok((facts, inspection.accounts()?))
+    });
     Ok(match there {
-        Ok((there, facts)) => [
+        Ok((there, theirs)) => [
             checks::check_peer(&here, &there),
-            accounts::check_peer(&facts)?,
-            network_checks(address, &nodes, &facts),
+            accounts::check_peer(theirs.as_deref())?,
+            network_checks(context, address),
         ]
         .concat(),
         Err(failure) => vec![checks::unreachable_peer(&failure)],

@@ -22,7 +22,6 @@ use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use nix::unistd::User;
-use pmig_agent::api::extension::Extension;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::cordon::Maintenance;
@@ -65,7 +64,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) fn run(
     context: &Context,
     arguments: &DrainArgs,
-    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
@@ -95,11 +93,8 @@ pub(super) fn run(
         .collect();
     let excepted_users = excepted_users?;
     let maintenance = Maintenance::of(&context::state_directory());
-    let extension = Extension {
-        recallable: extension.recallable || (geteuid().is_root() && maintenance.is_set()),
-        ..extension.clone()
-    };
-    let host = LocalHost::new(context, arguments, &extension)?;
+    let is_recallable = arguments.recallable || (geteuid().is_root() && maintenance.is_set());
+    let host = LocalHost::new(context, arguments, is_recallable)?;
     let names = host.destinations();
     let mut arrivals = Vec::new();
     // Cordon before listing the processes: one that arrived later would be missed.

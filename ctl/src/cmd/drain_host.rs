@@ -2,18 +2,18 @@
 //! Migrates and saves the jobs of `pmigctl drain`, through the local agent.
 
 use super::context;
+use crate::cli::progress::Progress;
 use crate::cli::DrainArgs;
-use crate::cli::Progress;
 use crate::cmd::checkpoint;
 use crate::cmd::context::Context;
 use crate::cmd::interrupt;
 use crate::cmd::migrate::in_milliseconds;
-use pmig_agent::api::extension::Extension;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::cluster::Placement;
+use pmig_agent::api::migrate::MigrateRequest;
+use pmig_agent::api::migrate::Migrated;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
-use pmig_agent::client;
 use pmig_agent::client::Client;
 use pmig_agent::drain::deadline::storage_rate;
 use pmig_agent::drain::deadline::Deadline;
@@ -37,9 +37,6 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
@@ -94,13 +91,11 @@ fn members(context: &Context, labels: &[String]) -> Result<Vec<PeerAddress>, Fai
 pub(super) struct LocalHost<'a> {
     context: &'a Context,
     arguments: &'a DrainArgs,
-    extension: &'a Extension,
+    is_recallable: bool,
     addresses: Vec<PeerAddress>,
     chooses: bool,
-    extras: MigrateExtras,
-    options: MigrateOptions,
     deadline: Option<Deadline>,
-    /// The notes of each checkpoint, by PID. The released [`Outcome`] has no room for them.
+    /// The notes of each checkpoint, by PID.
     checkpoint_notes: Mutex<HashMap<u32, Vec<ObstacleReport>>>,
 }
 
@@ -108,7 +103,7 @@ impl<'a> LocalHost<'a> {
     pub(super) fn new(
         context: &'a Context,
         arguments: &'a DrainArgs,
-        extension: &'a Extension,
+        is_recallable: bool,
     ) -> Result<Self, Failure> {
         let begin = Instant::now();
         let (mut chooses, labels) = (true, &arguments.among.labels);
@@ -146,25 +141,12 @@ impl<'a> LocalHost<'a> {
                 directory.and_then(|own| storage_rate(own).ok()),
             )
         };
-        let home = match (arguments.sever, arguments.temporary) {
-            (true, _) => HomeMode::Sever,
-            (_, true) => HomeMode::Temporary,
-            _ => HomeMode::Drain,
-        };
         Ok(Self {
             context,
             arguments,
-            extension,
+            is_recallable,
             addresses,
             chooses,
-            extras: MigrateExtras {
-                copies: arguments.copy_files,
-                ..MigrateExtras::default()
-            },
-            options: MigrateOptions {
-                home,
-                ..MigrateOptions::default()
-            },
             deadline: arguments
                 .deadline
                 .filter(|_| !arguments.dry_run)
@@ -187,20 +169,32 @@ impl<'a> LocalHost<'a> {
         }
     }
 
-    fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        let request = MigrateRequest {
-            luggage: self.extras.clone(),
-            ..MigrateRequest::of(Target::Process(process.pid))
-        };
-        let explainer = Explainer::new(
-            read_only(self.context.machine(), &context::state_directory()),
-            request,
-            self.options.clone(),
-            &Extension {
-                is_final: true,
-                ..self.extension.clone()
+    /// Returns the request for `target`, without a destination.
+    fn request(&self, target: Target) -> MigrateRequest {
+        let arguments = self.arguments;
+        MigrateRequest {
+            // The drain has found the groups.
+            targets_only: true,
+            home: match (arguments.sever, arguments.temporary) {
+                (true, _) => HomeMode::Sever,
+                (_, true) => HomeMode::Temporary,
+                _ => HomeMode::Drain,
             },
-        );
+            copies: arguments.copy_files,
+            accepted: arguments.risks.accept.clone(),
+            bandwidth: arguments.rate.bandwidth,
+            is_recallable: self.is_recallable,
+            // It sends each page once, and leaves none on this host.
+            strategy: arguments
+                .deadline
+                .map_or(StrategyName::Auto, |_| StrategyName::StopAndCopy),
+            ..MigrateRequest::of(target)
+        }
+    }
+
+    fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
+        let machine = read_only(self.context.machine(), &context::state_directory());
+        let explainer = Explainer::new(machine, self.request(Target::Process(process.pid)));
         let mut all: Vec<_> = explainer.here()?.iter().map(Found::from).collect();
         // A checkpoint is restored where the directory is.
         all.retain(|one| self.arguments.checkpoint.is_none() || one.obstacle != &DIRECTORY_LOST);
@@ -261,17 +255,9 @@ impl<'a> LocalHost<'a> {
         members: &[(u32, Target)],
         to: usize,
         is_dry: bool,
-    ) -> Result<MigrationReport, Failure> {
+    ) -> Result<Migrated, Failure> {
         let (pids, mut companions): (Vec<u32>, Vec<Target>) = members.iter().cloned().unzip();
         let target = companions.remove(0);
-        // A job needs no option, which an agent of an earlier release would refuse.
-        let is_final =
-            group::may_attract(pids[0]).map_err(pmig_proto::system_error("the process"))?;
-        let extension = Extension {
-            companions,
-            is_final,
-            ..self.extension.clone()
-        };
         let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
         let address = self.addresses.get(to).ok_or_else(unknown)?;
         interrupt::check()?;
@@ -281,35 +267,26 @@ impl<'a> LocalHost<'a> {
             &pids,
             Route::Link,
             |timeout_ms, progress| {
+                let placement = self.chooses.then(|| Placement {
+                    labels: self.arguments.among.labels.clone(),
+                    is_new: false,
+                });
                 let request = MigrateRequest {
-                    luggage: self.extras.clone(),
-                    target,
-                    host: address.host.clone(),
+                    companions,
+                    host: if self.chooses {
+                        String::new()
+                    } else {
+                        address.host.clone()
+                    },
                     port: address.port,
+                    placement,
                     dry_run: is_dry,
-                    // It sends each page once, and leaves none on this host.
-                    strategy: self
-                        .arguments
-                        .deadline
-                        .map_or(StrategyName::Auto, |_| StrategyName::StopAndCopy),
                     timeout_ms,
-                    store: None,
-                    max_downtime_ms: None,
-                    streams: None,
-                    user: None,
+                    ..self.request(target)
                 };
-                let agent = client::connect_with(&self.context.socket, &extension)?;
+                let agent = Client::connect(&self.context.socket)?;
                 let _guard = interrupt::guard(&agent)?;
-                let show = |event| progress.show(event);
-                match self.chooses {
-                    true => agent.migrate_to_best(
-                        &request,
-                        &self.options,
-                        &self.arguments.among.labels,
-                        show,
-                    ),
-                    false => agent.migrate_with(&request, &self.options, show),
-                }
+                agent.migrate(&request, |event| progress.show(event))
             },
         )
     }
@@ -348,15 +325,10 @@ impl<'a> LocalHost<'a> {
             stops: true,
             forces: false,
             timeout_ms,
+            with_data: false,
+            accepted: self.arguments.risks.accept.clone(),
         };
-        checkpoint::save(
-            &self.context.socket,
-            &request,
-            self.extension,
-            directory,
-            progress,
-        )
-        .map(|mut report| {
+        checkpoint::save(&self.context.socket, &request, directory, progress).map(|mut report| {
             // A checkpoint has no destination yet.
             report
                 .obstacles
@@ -376,7 +348,7 @@ impl Host for LocalHost<'_> {
         }
     }
 
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
+    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<Migrated, Failure> {
         self.send(&[(pid, Target::Process(pid))], to, is_dry)
     }
 
@@ -398,7 +370,7 @@ impl Host for LocalHost<'_> {
         members: &[(u32, Target)],
         to: usize,
         is_dry: bool,
-    ) -> Result<MigrationReport, Failure> {
+    ) -> Result<Migrated, Failure> {
         self.send(members, to, is_dry)
     }
 

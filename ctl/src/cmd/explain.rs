@@ -12,20 +12,14 @@ use crate::cmd::context::Context;
 use crate::cmd::table;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
-use pmig_agent::api::extension::Extension;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_agent::explain::Explainer;
 use pmig_agent::host::machine::read_only;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
-use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_runtime::targets;
@@ -49,12 +43,8 @@ struct Explanation {
 }
 
 /// Lists the obstacles to migrating the target.
-pub(super) fn run(
-    context: &Context,
-    arguments: &ExplainArgs,
-    extension: &Extension,
-) -> anyhow::Result<ExitStatus> {
-    let target = &crate::cmd::target::settle(&arguments.target)?;
+pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
+    let target = &crate::cmd::target::settle(&arguments.targets.first)?;
     let first = process_tree::below(&targets::roots(target)?)?
         .first()
         .copied();
@@ -64,7 +54,7 @@ pub(super) fn run(
     let is_protected = protected.is_some();
     let mut obstacles = match protected {
         Some(found) => vec![found.report()],
-        None => collect_obstacles(context, target, arguments, extension)?,
+        None => collect_obstacles(context, target, arguments)?,
     };
     let (mut movable, mut hosts) = (!obstacles.iter().any(ObstacleReport::refuses), None);
     if movable && arguments.to_best {
@@ -77,7 +67,6 @@ pub(super) fn run(
                     to: Some(to),
                     ..arguments.clone()
                 },
-                extension,
             )
         }));
         let best = all.first().filter(|one| one.refusal.is_none());
@@ -114,33 +103,24 @@ fn collect_obstacles(
     context: &Context,
     target: &Target,
     arguments: &ExplainArgs,
-    extension: &Extension,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
-    let extras = MigrateExtras {
-        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
-        addresses: arguments.addresses.clone(),
-    };
-    let options = MigrateOptions {
-        home: arguments.home,
-        copy_dirs: arguments.copy_dirs.clone(),
-        ..MigrateOptions::default()
-    };
-    let to_address = |host: &String| PeerAddress::parse(host, arguments.to_port);
-    let address = arguments.to.as_ref().map(to_address).transpose();
-    let address =
-        address.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     let request = MigrateRequest {
-        luggage: extras,
+        companions: arguments.targets.companions.clone(),
+        targets_only: arguments.workload.only,
+        host: arguments.to.clone().unwrap_or_default(),
+        port: arguments.to_port,
+        home: arguments.home,
+        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
+        copy_dirs: arguments.copy_dirs.clone(),
+        left_dirs: arguments.workload.leave_dir.clone(),
+        addresses: arguments.addresses.clone(),
+        accepted: arguments.risks.accept.clone(),
+        bandwidth: arguments.workload.rate.bandwidth,
         ..MigrateRequest::of(target.clone())
     };
-    let explainer = Explainer::new(
-        read_only(context.machine(), &state_directory()),
-        request,
-        options,
-        extension,
-    );
-    Ok(match address {
-        Some(address) => explainer.towards(context.transport().as_ref(), &address)?,
+    let explainer = Explainer::new(read_only(context.machine(), &state_directory()), request);
+    Ok(match arguments.to {
+        Some(_) => explainer.towards(context.transport().as_ref())?,
         None => explainer.here()?,
     })
 }

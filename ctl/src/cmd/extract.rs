@@ -2,13 +2,13 @@
 //! `pmigctl extract`
 
 use crate::cli::output;
-use crate::cli::ExitStatus;
 use crate::cli::InputArgs;
 use crate::cmd::context::Context;
 use crate::cmd::input::Input;
 use crate::cmd::table;
 use pmig_agent::checkpoint::saved::Saved;
 use pmig_proto::printable;
+use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::checkpoint::extract::extract;

@@ -3,7 +3,6 @@
 
 use crate::cli::obstacles;
 use crate::cli::output;
-use crate::cli::ExitStatus;
 use crate::cli::InputArgs;
 use crate::cmd::context::Context;
 use crate::cmd::input::Input;
@@ -13,6 +12,7 @@ use pmig_checkpoint::format;
 use pmig_checkpoint::format::Object;
 use pmig_core::obstacle::source::TIE_SEVERED;
 use pmig_proto::printable;
+use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;

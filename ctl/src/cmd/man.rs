@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl man`
 
-use crate::cli::extension;
 use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
 
 /// Prints the man pages: that of `pmigctl`, then one per subcommand.
 pub(super) fn run() -> anyhow::Result<ExitStatus> {
-    let mut command = extension::command().disable_help_subcommand(true);
+    let mut command = crate::cli::command().disable_help_subcommand(true);
     command.build();
     let mut buffer = Vec::new();
     clap_mangen::Man::new(command.clone()).render(&mut buffer)?;

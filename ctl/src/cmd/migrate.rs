@@ -10,14 +10,11 @@ use crate::cmd::context::Context;
 use crate::cmd::interrupt;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
-use pmig_agent::api::extension::Extension;
-use pmig_agent::api::MigrateRequest;
-use pmig_agent::client;
-use pmig_agent::outcome::Migrated;
-use pmig_net::transport::address::PeerAddress;
+use pmig_agent::api::cluster::Placement;
+use pmig_agent::api::migrate::MigrateRequest;
+use pmig_agent::api::migrate::Migrated;
+use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::PhaseTime;
 use pmig_proto::StrategyName;
@@ -30,7 +27,6 @@ use std::time::Duration;
 pub(super) fn run(
     context: &Context,
     arguments: &MigrateArgs,
-    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let store = arguments.store.as_deref().map(std::path::absolute);
@@ -39,34 +35,39 @@ pub(super) fn run(
         other => other,
     };
     let request = MigrateRequest {
-        target: crate::cmd::target::settle(&arguments.target)?,
+        target: crate::cmd::target::settle(&arguments.targets.first)?,
+        companions: arguments.targets.companions.clone(),
+        targets_only: arguments.workload.only,
         host: arguments.host.clone(),
         port: arguments.to_port,
+        placement: arguments.to_best.then(|| Placement {
+            labels: arguments.among.labels.clone(),
+            is_new: false,
+        }),
         dry_run: arguments.dry_run,
-        luggage: MigrateExtras {
-            copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
-            addresses: arguments.addresses.clone(),
-        },
+        home: arguments.home,
+        without_view: false,
+        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
+        copy_dirs: arguments.copy_dirs.clone(),
+        left_dirs: arguments.workload.leave_dir.clone(),
+        addresses: arguments.addresses.clone(),
+        accepted: arguments.risks.accept.clone(),
+        bandwidth: arguments.workload.rate.bandwidth,
+        is_recallable: false,
         strategy,
         store: store.transpose()?,
-        timeout_ms: arguments.timeout.map(in_milliseconds),
-        max_downtime_ms: arguments.max_downtime.map(in_milliseconds),
         streams: arguments.streams,
-        user: None,
-    };
-    let options = MigrateOptions {
-        home: arguments.home,
-        copy_dirs: arguments.copy_dirs.clone(),
-        ..MigrateOptions::default()
+        timeout_ms: arguments.timeout.map(in_milliseconds),
+        max_downtime: arguments.max_downtime,
     };
     // The agent reports an invalid host name.
-    if let Ok(peer) = PeerAddress::parse(&request.host, request.port) {
+    if let Ok(peer) = request.address() {
         context.ssh().log_in(&peer)?;
     }
     let progress = progress::Progress::new(
         &format!(
             "{} → {}",
-            arguments.target,
+            arguments.targets.first,
             if arguments.to_best {
                 "the best host"
             } else {
@@ -75,21 +76,26 @@ pub(super) fn run(
         ),
         context.json,
     );
-    let client = client::connect_with(&context.socket, extension)?;
+    let client = Client::connect(&context.socket)?;
     interrupt::catch()?;
     let _guard = interrupt::guard(&client)?;
-    let show = |event| progress.show(event);
-    let result = match arguments.to_best {
-        true => client.migrate_to_best(&request, &options, &arguments.among.labels, show),
-        false => client.migrate_with(&request, &options, show),
-    };
+    let result = client.migrate(&request, |event| progress.show(event));
     progress.finish();
+    let mut migrated = result?;
+    let members = migrated
+        .members
+        .iter()
+        .map(|(name, pid)| match migrated.report.dry_run {
+            true => format!("{name} can be moved"),
+            false => format!("{name} runs there as {pid}"),
+        });
+    migrated.report.notes = members.chain(migrated.notes()).collect();
     let Migrated {
         report,
         page_wait_us,
         relay_failures,
         ..
-    } = Migrated::decode(result?);
+    } = migrated;
     if context.json {
         #[derive(Serialize)]
         struct WithTies<'a> {

@@ -54,10 +54,11 @@ mod wait_in_call;
 pub use context::Context;
 
 use crate::cli::examples;
-use crate::cli::extension;
 use crate::cli::obstacles;
 use crate::cli::output;
+use crate::cli::Cli;
 use crate::cli::Command;
+use clap::Parser;
 use pmig_agent::config::ConfigFile;
 use pmig_net::transport::ssh::RELAY_VERB;
 use pmig_proto::ExitStatus;
@@ -71,7 +72,10 @@ use tracing_subscriber::EnvFilter;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
-    let (cli, extension) = match extension::parse().map_err(examples::with_example) {
+    let cli = match Cli::try_parse()
+        .and_then(Cli::checked)
+        .map_err(examples::with_example)
+    {
         Ok(parsed) => parsed,
         Err(error) => {
             // A closed stdout or stderr changes nothing about the outcome.
@@ -95,18 +99,11 @@ pub fn main() -> ExitCode {
         config: ConfigFile::new(&cli.global.config),
     };
     let (name, result) = match cli.command {
-        Command::Migrate(arguments) => (
-            "migrate",
-            migrate::run(&context, &arguments, &extension, verbose),
-        ),
-        Command::Checkpoint(arguments) => (
-            "checkpoint",
-            checkpoint::run(&context, &arguments, &extension, verbose),
-        ),
-        Command::Restore(arguments) => (
-            "restore",
-            restore::run(&context, &arguments, &extension, verbose),
-        ),
+        Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments, verbose)),
+        Command::Checkpoint(arguments) => {
+            ("checkpoint", checkpoint::run(&context, &arguments, verbose))
+        }
+        Command::Restore(arguments) => ("restore", restore::run(&context, &arguments, verbose)),
         Command::Inspect(arguments) => ("inspect", inspect::run(&context, &arguments, verbose)),
         Command::Extract { input, directory } => {
             ("extract", extract::run(&context, &input, &directory))
@@ -114,7 +111,7 @@ pub fn main() -> ExitCode {
         Command::Schedules { remove } => ("schedules", schedules::run(&context, remove)),
         Command::Slurm(arguments) => ("slurm", slurm::run(&context, &arguments)),
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
-        Command::Explain(arguments) => ("explain", explain::run(&context, &arguments, &extension)),
+        Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),
         Command::SetAside(arguments) => ("set-aside", set_aside::run(&context, &arguments)),
         Command::Status => ("status", status::run(&context)),
@@ -128,24 +125,21 @@ pub fn main() -> ExitCode {
         Command::Ties => ("ties", ties::run(&context)),
         Command::Sever { pid } => ("sever", sever::run(&context, pid)),
         Command::Attach { pid } => ("attach", attach::run(&context, pid)),
-        Command::Undrain { recall, dry_run } => (
+        Command::Undrain {
+            recall,
+            dry_run,
+            risks,
+        } => (
             "undrain",
-            undrain::run(&context, &extension, recall, dry_run, verbose),
+            undrain::run(&context, &risks.accept, recall, dry_run, verbose),
         ),
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
-        Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments, false)),
-        Command::DoctorWith {
-            arguments,
-            self_test,
-        } => ("doctor", doctor::run(&context, &arguments, self_test)),
+        Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments)),
         Command::SelfTestProgram { name } => (
             pmig_host::process::SELF_TEST_VERB,
             self_test::run_program(&name),
         ),
-        Command::Drain(arguments) => (
-            "drain",
-            drain::run(&context, &arguments, &extension, verbose),
-        ),
+        Command::Drain(arguments) => ("drain", drain::run(&context, &arguments, verbose)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
         Command::Relay => (RELAY_VERB, relay::run(&context)),

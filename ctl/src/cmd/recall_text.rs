@@ -6,7 +6,7 @@ use crate::cli::output;
 use crate::cmd::drain_notes::Notes;
 use crate::cmd::drain_text::MAX_NOTES;
 use crate::cmd::table;
-use pmig_agent::client::RecallReport;
+use pmig_agent::api::RecallReport;
 use pmig_core::obstacle::source::LISTENER_LEAVES;
 use pmig_proto::printable;
 use pmig_proto::Failure;

@@ -3,8 +3,7 @@
 
 use crate::cli::obstacles;
 use crate::cli::output;
-use crate::cli::ExitStatus;
-use crate::cli::Progress;
+use crate::cli::progress::Progress;
 use crate::cli::RestoreArgs;
 use crate::cmd::checkpoint::patiently;
 use crate::cmd::context::Context;
@@ -13,11 +12,9 @@ use crate::cmd::input::Input;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
 use anyhow::Context as _;
-use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::claim_file;
 use pmig_agent::checkpoint::api::RestoreReport;
 use pmig_agent::checkpoint::api::RestoreRequest;
-use pmig_agent::client;
 use pmig_agent::client::Client;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
@@ -25,6 +22,7 @@ use pmig_core::obstacle::destination::FILE_APPENDED;
 use pmig_core::obstacle::destination::FILE_KEPT;
 use pmig_core::obstacle::destination::FILE_REWOUND;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
+use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_sys::exit_watch::ExitWatch;
@@ -47,21 +45,12 @@ const TOO_LATE: &str = "the restored job has ended before its exit status could 
 pub(super) fn run(
     context: &Context,
     arguments: &RestoreArgs,
-    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     if arguments.all {
-        return run_all(context, arguments, extension, verbose);
+        return run_all(context, arguments, verbose);
     }
-    let attempt = || {
-        restore(
-            context,
-            arguments,
-            extension,
-            &arguments.input.path,
-            verbose,
-        )
-    };
+    let attempt = || restore(context, arguments, &arguments.input.path, verbose);
     let (client, mut report, setup) = if arguments.requeued {
         patiently(attempt)
     } else {
@@ -110,7 +99,6 @@ fn await_detached(job: &ExitWatch) -> anyhow::Result<ExitStatus> {
 fn restore(
     context: &Context,
     arguments: &RestoreArgs,
-    extension: &Extension,
     path: &Path,
     verbose: bool,
 ) -> Result<(Client, RestoreReport, Option<CallerSetup>), Failure> {
@@ -124,6 +112,7 @@ fn restore(
         is_requeued: arguments.requeued,
         overwrites: arguments.overwrite,
         keeps_logs: arguments.keep_logs,
+        accepted: arguments.risks.accept.clone(),
         caller: (!is_detached).then(foreground::own_files),
     };
     let files: Vec<_> = input
@@ -132,7 +121,7 @@ fn restore(
         .chain(&input.directory)
         .map(AsFd::as_fd)
         .collect();
-    let mut client = client::connect_with(&context.socket, extension)?;
+    let mut client = Client::connect(&context.socket)?;
     let progress = Progress::new(&path.display().to_string(), context.json);
     let result = client.restore(&request, &files, |event| progress.show(event));
     progress.finish();
@@ -146,7 +135,6 @@ fn restore(
 fn run_all(
     context: &Context,
     arguments: &RestoreArgs,
-    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let directory = &arguments.input.path;
@@ -161,7 +149,7 @@ fn run_all(
     names.sort();
     let (mut restored, mut failed) = (Vec::new(), Vec::new());
     for path in names.iter().map(|name| directory.join(name)) {
-        match restore(context, arguments, extension, &path, verbose) {
+        match restore(context, arguments, &path, verbose) {
             Ok((_, report, _)) => {
                 // If the file stays, so does its claim.
                 let _ = fs::remove_file(&path)

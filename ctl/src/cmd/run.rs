@@ -25,13 +25,11 @@ use nix::sys::wait::WaitStatus;
 use nix::unistd::getpid;
 use nix::unistd::getsid;
 use nix::unistd::Pid;
-use pmig_agent::api::MigrateRequest;
-use pmig_agent::api::RelayFailure;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_agent::cluster::api::Placement;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
-use pmig_proto::MigrateOptions;
 use pmig_proto::Owner;
 use pmig_proto::Target;
 use pmig_sys::spawn_stopped::spawn_stopped;
@@ -137,25 +135,16 @@ pub(super) fn run(context: &Context, arguments: &RunArgs) -> anyhow::Result<Exit
 fn place(context: &Context, arguments: &RunArgs, child: Pid) -> Result<(), Failure> {
     let request = MigrateRequest {
         host: arguments.on.clone().unwrap_or_default(),
+        placement: Some(Placement {
+            labels: arguments.among.labels.clone(),
+            is_new: true,
+        }),
         ..MigrateRequest::of(Target::Process(child.as_raw() as u32))
     };
-    let placement = Placement {
-        labels: arguments.among.labels.clone(),
-        is_new: true,
-    };
-    match Client::connect(&context.socket)?.place(
-        &request,
-        &MigrateOptions::default(),
-        placement,
-        drop,
-    )? {
-        Some(report) => {
-            tracing::info!("running on {}", report.destination);
-            for note in report
-                .notes
-                .iter()
-                .filter(|note| note.starts_with(RelayFailure::NOTE))
-            {
+    match Client::connect(&context.socket)?.place(&request, drop)? {
+        Some(migrated) => {
+            tracing::info!("running on {}", migrated.report.destination);
+            for note in migrated.relay_notes() {
                 eprintln!("pmigctl: {note}");
             }
         }

@@ -2,11 +2,11 @@
 //! `pmigctl schedules`
 
 use crate::cli::output;
-use crate::cli::ExitStatus;
 use crate::cmd::context::Context;
 use crate::cmd::table;
 use pmig_agent::client::Client;
 use pmig_proto::printable;
+use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
 use std::time::Duration;

@@ -10,11 +10,11 @@ use crate::cmd::recall_text;
 use crate::cmd::status;
 use crate::cmd::ties;
 use anyhow::Context as _;
-use pmig_agent::api::extension::Extension;
+use pmig_agent::api::RecallReport;
 use pmig_agent::api::Recalled;
 use pmig_agent::api::RecalledWorkload;
 use pmig_agent::client;
-use pmig_agent::client::RecallReport;
+use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Lets this host accept migrations again, and perhaps `recalls` what it has drained.
 pub(super) fn run(
     context: &Context,
-    extension: &Extension,
+    accepted: &[String],
     recalls: bool,
     is_dry: bool,
     verbose: bool,
@@ -48,7 +48,7 @@ pub(super) fn run(
         true => maintenance.is_set() || cordon.is_set(),
         false => lift().context("cannot undrain this host")?,
     };
-    let report = recalls.then(|| recall(context, extension, &state, is_dry));
+    let report = recalls.then(|| recall(context, accepted, &state, is_dry));
     let report = report.transpose()?.unwrap_or_default();
     let RecallReport {
         jobs: recalled,
@@ -138,17 +138,17 @@ fn note_displaced(state: &Path, name: &str) {
 /// Names the jobs that the agent gives up, since their host cannot tell one that has ended from one whose record it has lost.
 fn recall(
     context: &Context,
-    extension: &Extension,
+    accepted: &[String],
     state: &Path,
     is_dry: bool,
 ) -> anyhow::Result<RecallReport> {
     let tickets = Tickets::new(state);
     // The agent's refusal of a user says more than this error.
     let before = tickets.all();
-    let agent = client::connect_with(&context.socket, extension).map_err(with_cause)?;
+    let agent = Client::connect(&context.socket).map_err(with_cause)?;
     interrupt::catch()?;
     let _guard = interrupt::guard(&agent)?;
-    let report = client::recall_all(agent, is_dry);
+    let report = agent.recall(is_dry, accepted);
     if interrupt::check().is_err() {
         print_outcome(context)?;
         interrupt::pass_on()?;

@@ -37,7 +37,6 @@ pub mod doctor;
 pub mod admission;
 pub mod authz;
 pub mod capture;
-pub mod earlier_peer;
 pub mod restorer;
 
 #[cfg(test)]

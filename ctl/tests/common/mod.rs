@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each test uses what it needs")]
 
 use pmig_agent::agent::Agent;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_agent::fake::FakeMachine;
 use pmig_agent::faults::Faults;
 use pmig_agent::journal::Journal;
@@ -14,7 +14,6 @@ use pmig_net::transport::memory::Network;
 use pmig_net::transport::Connection;
 use pmig_net::transport::Listener;
 use pmig_proto::Failure;
-use pmig_proto::MigrateExtras;
 use pmig_proto::MigrationReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
@@ -107,6 +106,7 @@ impl Host {
     pub(crate) fn migrate(&self, pid: u32, to: &str) -> Result<MigrationReport, Failure> {
         self.agent
             .migrate(&request(pid, to), &Cancel::new(), &|_| {})
+            .map(|migrated| migrated.report)
     }
 }
 
@@ -118,18 +118,12 @@ impl Drop for Host {
 
 pub(crate) fn request(pid: u32, to: &str) -> MigrateRequest {
     MigrateRequest {
-        luggage: MigrateExtras::default(),
-        target: Target::Process(pid),
         host: to.to_owned(),
         port: 1,
-        dry_run: false,
         // Pre-copy runs every phase.
         strategy: StrategyName::PreCopy,
-        timeout_ms: None,
-        store: None,
-        max_downtime_ms: None,
         streams: Some(2),
-        user: None,
+        ..MigrateRequest::of(Target::Process(pid))
     }
 }
 

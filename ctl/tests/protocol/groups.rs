@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Workloads that belong together end up on one host.
 
+use crate::common::request;
 use crate::common::*;
+use pmig_agent::api::migrate::Migrated;
 use pmig_agent::fake::FakeMachine;
+use pmig_net::cancel::Cancel;
 use pmig_net::transport::memory::Network;
 use pmig_proto::Owner;
 use pmig_proto::Side;
@@ -39,13 +42,19 @@ fn settled(case: &str, [a, b]: &[Host; 2]) -> [usize; 2] {
 fn a_group_may_exceed_the_limit_of_migrations_and_each_member_is_reported() {
     let size = options().max_migrations + 2;
     let hosts = hosts(size as u32);
-    let report = hosts[0].migrate(53, "b").expect("moved");
+    let migrated = hosts[0]
+        .agent
+        .migrate(&request(53, "b"), &Cancel::new(), &drop);
+    let Migrated {
+        report, members, ..
+    } = migrated.expect("moved");
     assert_eq!((report.pid, settled("moved", &hosts)), (53, [0, size]));
     for name in (50..50 + size).map(|pid| format!("w{pid}")) {
-        let summary = format!("{name} runs there as ");
         assert!(
-            report.notes.iter().any(|note| note.starts_with(&summary)),
-            "{report:?}"
+            members
+                .iter()
+                .any(|(member, pid)| *member == name && *pid != 0),
+            "{members:?}"
         );
         let mut added = report
             .obstacles

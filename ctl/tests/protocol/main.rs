@@ -9,7 +9,7 @@ mod recall;
 
 use common::*;
 use pmig_agent::agent;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_agent::fake::FakeMachine;
 use pmig_agent::history::History;
 use pmig_agent::journal;
@@ -42,7 +42,8 @@ fn a_process_moves_there_and_back() {
     let report = a
         .agent
         .migrate(&request(PID, "b"), &Cancel::new(), &observer)
-        .expect("moved");
+        .expect("moved")
+        .report;
     settle("there", &a, &b);
     assert!(!runs_on_source("there", &a, &b));
     assert_eq!(a.fake.process(PID), None);
@@ -254,7 +255,8 @@ fn a_dry_run_moves_nothing() {
     let report = a
         .agent
         .migrate(&request, &Cancel::new(), &|_| {})
-        .expect("movable");
+        .expect("movable")
+        .report;
     assert!(report.dry_run);
     settle("dry run", &a, &b);
     assert!(runs_on_source("dry run", &a, &b));

@@ -5,9 +5,9 @@ use crate::common::request;
 use crate::common::settle;
 use crate::common::Host;
 use crate::common::IDENTITY;
-use pmig_agent::api::extension::Extension;
+use pmig_agent::api::migrate::MigrateRequest;
+use pmig_agent::api::RecallReport;
 use pmig_agent::client;
-use pmig_agent::client::RecallReport;
 use pmig_agent::drain::tickets::Tickets;
 use pmig_agent::fake::FakeMachine;
 use pmig_agent::requests::LocalSocket;
@@ -40,18 +40,20 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
     let pid = std::process::id();
     a.fake.start(pid, IDENTITY);
     boot(&mut b, "first");
-    let extension = Extension {
-        recallable: true,
-        ..Extension::default()
-    };
     let (socket, tickets) = (boot(&mut a, "first"), Tickets::new(a.dir.path()));
-    let drain = |to| client::connect_with(&socket, &extension)?.migrate(&request(pid, to), drop);
+    let drain = |to| {
+        let request = MigrateRequest {
+            is_recallable: true,
+            ..request(pid, to)
+        };
+        client::Client::connect(&socket)?.migrate(&request, drop)
+    };
     assert!(drain("nowhere").is_err() && tickets.all()?.is_empty());
     drain("b")?;
     settle("drained", &a, &b);
 
     let socket = boot(&mut a, "second");
-    let recall = |is_dry| client::recall_all(client::Client::connect(&socket)?, is_dry);
+    let recall = |is_dry| client::Client::connect(&socket)?.recall(is_dry, &[]);
     let away = client::Client::connect(&socket)?.away()?;
     assert!(
         matches!(&away[..], [job] if job.host == "b" && job.pid == Some(pid) && !job.name.is_empty()),

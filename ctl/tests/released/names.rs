@@ -9,11 +9,15 @@ use pmig_proto::FailureCode;
 use serde_json::json;
 
 /// Obstacles that no longer occur. Their codes are not reused.
-const RETIRED: [&str; 8] = [
+const RETIRED: [&str; 12] = [
+    "amx",
     "data-overwritten",
+    "data-stays",
     "file-description-parted",
     "log-changes",
     "netlink-leaves",
+    "peer-outdated",
+    "peer-unverified",
     "service-hooks",
     "service-hooks-missing",
     "tun-leaves",

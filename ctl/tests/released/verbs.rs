@@ -5,6 +5,7 @@ use crate::facts;
 use crate::golden;
 use crate::samples;
 use crate::samples::id;
+use pmig_agent::api::migrate::Migrated;
 use pmig_agent::api::*;
 use pmig_agent::drain::report::Outcome;
 use pmig_net::trust::Trust;
@@ -92,11 +93,11 @@ impl Host {
     }
 }
 
-/// Closes each further connection, as an agent does after a request that it does not know, unless `status` needs the answer.
+/// Closes each further connection, unless `status` or `ties` needs the answer.
 pub(crate) fn refuse_later_requests(listener: &UnixListener) {
     for mut stream in listener.incoming().flatten() {
         let reply = match read_body(&mut stream) {
-            Ok(Request::Status) => Reply::Status(samples::status(false)),
+            Ok(Request::RelayFailures) => Reply::RelayFailures(Vec::new()),
             Ok(Request::Away) => Reply::Away(Vec::new()),
             _ => continue,
         };
@@ -129,7 +130,14 @@ fn verbs_that_ask_the_agent() {
     let status = || Reply::Status(samples::status(true));
     let migrate = "migrate container:web node2";
     for (name, command, reply) in [
-        ("migrate", migrate, Reply::Migrated(samples::report())),
+        (
+            "migrate",
+            migrate,
+            Reply::Migrated(Migrated {
+                report: samples::report(),
+                ..Migrated::default()
+            }),
+        ),
         ("failure", migrate, Reply::Failed(samples::failure())),
         ("status", "status", status()),
         ("top", "top", status()),
@@ -180,7 +188,13 @@ fn explain() {
 
 #[test]
 fn doctor() {
-    let command = format!("doctor --peer {}", peer(|_| {}));
+    let command = format!(
+        "doctor --peer {}",
+        peer(|stream| {
+            while Frame::read(stream).expect("a message").kind != AccountsRequest::KIND {}
+            write_body(stream, &Accounts(None)).expect("sent");
+        })
+    );
     let variable = ["exit", "healthy", "host", "address", "checks"];
     let documents = Host::new().check("doctor", &command, &variable);
     let checks = |document: &Value| document["host"].as_array().expect("checks").clone();

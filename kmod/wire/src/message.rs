@@ -14,17 +14,25 @@
 //!                 ◄──────────────── Welcome
 //! TimeRequest ────────────────────►             several times
 //!                 ◄──────────────── TimeReply
+//! AccountsRequest ────────────────►             for a service or container
+//!                 ◄──────────────── Accounts
 //! Offer, Records … ───────────────►             the survey
 //!                 ◄──────────────── Obstacles   obstacles on the destination
+//! StageData ──────────────────────►             for a service or container; its data has a connection of its own
+//!                 ◄──────────────── DataStaged
+//! PlaceData ──────────────────────►             in a group; again before `Capture` if its members share data
+//!                 ◄──────────────── DataPlaced
 //! Prepare ────────────────────────►
+//!                 ◄──────────────── HeadStart   with pre-copy
+//! Fetched, Records … ◄────────────► Fetch, Records …    the image or the log of a container
 //!                 ◄──────────────── Prepared    the vessel exists
-//! Wanted, Records … ◄─────────────► Wanted, Records …   if there are private copies; again after `Capture`
+//! Fetched, Records … ◄────────────► Fetch, Records …    if there are private copies; again after `Capture`
 //!                 ◄──────────────── Wanted, Records …   if files are to be copied: which, and their existing blocks
 //!   Hello (pages) ────────────────►             if any are wanted: on a connection of its own, then their contents
 //!                 ◄────────────────   Welcome
 //!   Hello (pages) ────────────────►             on a connection of its own; `Hello (stripes)` on each one more
 //!                 ◄────────────────   Welcome, digests of pages that are there already
-//!                 ◄──────────────── PagesSent   all pre-copied pages have arrived
+//!                 ◄──────────────── Precopied   all pre-copied pages have arrived
 //! Capture, Records … ─────────────►             the frozen process
 //!                 ◄──────────────── Wanted, Records …   the same again, for what has changed
 //!   page frames ──────────────────►
@@ -33,7 +41,7 @@
 //! Commit ─────────────────────────►             journaled first
 //!                 ◄──────────────── Running     journaled first
 //! Released ───────────────────────►             the source's copy is gone
-//!                 ◄──────────────── Released    the arrival is settled; it may cross the other
+//!                 ◄──────────────── Settled     the arrival is settled; it may cross the other
 //! ```
 //!
 //! Both sides send [`MessageKind::Ping`] once a second and treat a few seconds of silence as a lost peer. Either side
@@ -103,7 +111,7 @@ pub enum MessageKind {
     Prepared = 11,
     /// The process is frozen. Its state follows as [`MessageKind::Records`].
     Capture = 12,
-    /// All pages have been sent, or received.
+    /// All pages have been sent.
     PagesSent = 13,
     /// The process is rebuilt and parked.
     Ready = 14,
@@ -111,7 +119,7 @@ pub enum MessageKind {
     Commit = 15,
     /// The process runs on the destination.
     Running = 16,
-    /// The frozen copy of the source is gone, or the destination has settled the arrival.
+    /// The frozen copy of the source is gone.
     Released = 17,
     /// Asks for the outcome of a migration.
     Query = 18,
@@ -131,11 +139,33 @@ pub enum MessageKind {
     Progress = 33,
     /// The result of a request.
     Reply = 34,
+    /// From the destination: the outcome of pre-copy.
+    Precopied = 35,
+    /// The destination has settled the arrival.
+    Settled = 36,
+    /// Requests the destination's local accounts.
+    AccountsRequest = 37,
+    /// Answers an `AccountsRequest`.
+    Accounts = 38,
+    /// How much the source may pre-copy while the destination prepares.
+    HeadStart = 39,
+    /// Asks the destination to stage the replicas of a workload's data.
+    StageData = 40,
+    /// Answers a `StageData`.
+    DataStaged = 41,
+    /// Asks the destination to put the replicas at their paths.
+    PlaceData = 42,
+    /// Answers a `PlaceData`.
+    DataPlaced = 43,
+    /// Requests a part of a private copy or of a container image. It follows as [`MessageKind::Records`].
+    Fetch = 44,
+    /// Answers a `Fetch` in the same way.
+    Fetched = 45,
 }
 
 impl MessageKind {
     /// Every kind, in numerical order.
-    pub const ALL: [MessageKind; 26] = [
+    pub const ALL: [MessageKind; 37] = [
         MessageKind::Hello,
         MessageKind::Welcome,
         MessageKind::Abort,
@@ -162,6 +192,17 @@ impl MessageKind {
         MessageKind::Request,
         MessageKind::Progress,
         MessageKind::Reply,
+        MessageKind::Precopied,
+        MessageKind::Settled,
+        MessageKind::AccountsRequest,
+        MessageKind::Accounts,
+        MessageKind::HeadStart,
+        MessageKind::StageData,
+        MessageKind::DataStaged,
+        MessageKind::PlaceData,
+        MessageKind::DataPlaced,
+        MessageKind::Fetch,
+        MessageKind::Fetched,
     ];
 
     /// Returns the kind with this wire value.

@@ -71,6 +71,10 @@ pub struct CheckpointRequest {
     pub forces: bool,
     /// Give up after this time.
     pub timeout_ms: Option<u64>,
+    /// `--with-data`
+    pub with_data: bool,
+    /// The codes of the risks that the user has accepted.
+    pub accepted: Vec<String>,
 }
 
 /// A checkpoint that was taken.
@@ -115,6 +119,8 @@ pub struct RestoreRequest {
     pub overwrites: bool,
     /// `--keep-logs`
     pub keeps_logs: bool,
+    /// The codes of the risks that the user has accepted.
+    pub accepted: Vec<String>,
     /// The caller's files, if the job runs in its foreground.
     pub caller: Option<CallerFiles>,
 }

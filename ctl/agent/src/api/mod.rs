@@ -3,42 +3,36 @@
 
 pub mod checkpoint;
 pub mod cluster;
-pub mod extension;
+pub mod migrate;
 
 use crate::api::checkpoint::CheckpointReport;
 use crate::api::checkpoint::CheckpointRequest;
 use crate::api::checkpoint::RestoreReport;
 use crate::api::checkpoint::RestoreRequest;
 use crate::api::checkpoint::ScheduleReport;
-use crate::api::cluster::Placement;
 use crate::api::cluster::Query;
+use crate::api::migrate::MigrateRequest;
+use crate::api::migrate::Migrated;
 use crate::history::HistoryRecord;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::StatusReport;
-use pmig_proto::StrategyName;
-use pmig_proto::Target;
 use pmig_proto::TieReport;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
-use pmig_state::user::User;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
-use std::path::PathBuf;
 
 /// A request to the local agent. Each connection carries one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Migrate processes. Answered by any number of [`pmig_proto::Progress`] messages and then a [`Reply`]. Closing the
     /// connection before the commit point cancels the migration.
-    Migrate(MigrateRequest),
+    Migrate(Box<MigrateRequest>),
     /// Report the agent's status.
     Status,
     /// Resolve an in-doubt migration.
@@ -54,8 +48,6 @@ pub enum Request {
     Events,
     /// Treat the rest of this connection as coming from the agent of this host, which has logged in as root over ssh.
     Relay(String),
-    /// [`Request::Migrate`] with other than the default options.
-    MigrateWith(MigrateRequest, MigrateOptions),
     /// List this host's relays.
     Ties,
     /// End the relay of this deputy or migrated process.
@@ -71,18 +63,17 @@ pub enum Request {
         /// First end those of this process.
         remove: Option<u32>,
     },
-    /// [`Request::MigrateWith`] to the best host. A `host` that is not empty is the name of a node.
-    Place(MigrateRequest, MigrateOptions, Placement),
     /// Ask about the cluster. The reply has a type of its own.
     Cluster(Query),
     /// List the recent failures of this host's relays.
     RelayFailures,
-    /// Bring home the jobs that `drain --temporary` has sent away.
-    Recall,
-    /// [`Request::Migrate`] for a process that keeps its ties, but uses the destination's files and sockets.
-    MigrateWithoutView(MigrateRequest),
-    /// A dry run of [`Request::Recall`].
-    PlanRecall,
+    /// Bring home what this host has drained.
+    Recall {
+        /// Only run the checks.
+        is_dry: bool,
+        /// The codes of the accepted risks.
+        accepted: Vec<String>,
+    },
     /// List what has left this host.
     Away,
 }
@@ -91,58 +82,11 @@ impl Body for Request {
     const KIND: MessageKind = MessageKind::Request;
 }
 
-/// A request to migrate processes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MigrateRequest {
-    /// The processes to migrate.
-    pub target: Target,
-    /// Name or address of the destination.
-    pub host: String,
-    /// Port of its agent.
-    pub port: u16,
-    /// Stop before anything is changed.
-    pub dry_run: bool,
-    /// Files and addresses to move with them.
-    pub luggage: MigrateExtras,
-    /// The memory transfer strategy.
-    pub strategy: StrategyName,
-    /// The shared directory for [`StrategyName::Flush`].
-    pub store: Option<PathBuf>,
-    /// The number of page streams. With `None` the agent chooses.
-    pub streams: Option<u8>,
-    /// Abort if the migration has not committed after this time.
-    pub timeout_ms: Option<u64>,
-    /// Abort if the downtime would exceed this.
-    pub max_downtime_ms: Option<u64>,
-    /// The requesting user, unless root. Never sent: the agent takes it from `SO_PEERCRED`.
-    #[serde(skip)]
-    pub user: Option<User>,
-}
-
-impl MigrateRequest {
-    /// Returns a request with the default settings, and no destination yet.
-    pub fn of(target: Target) -> Self {
-        Self {
-            target,
-            host: String::new(),
-            port: pmig_net::transport::address::DEFAULT_PORT,
-            dry_run: false,
-            luggage: MigrateExtras::default(),
-            strategy: StrategyName::Auto,
-            store: None,
-            streams: None,
-            timeout_ms: None,
-            max_downtime_ms: None,
-            user: None,
-        }
-    }
-}
-
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The process runs on the destination.
-    Migrated(MigrationReport),
+    Migrated(Migrated),
     /// The agent's status.
     Status(StatusReport),
     /// The migration is resolved.
@@ -169,8 +113,8 @@ pub enum Reply {
     Stayed,
     /// The recent failures of relays, oldest first.
     RelayFailures(Vec<RelayFailure>),
-    /// One for each job that was away.
-    Recalled(Vec<Recalled>),
+    /// What has become of all that was away.
+    Recalled(RecallReport),
     /// What has left this host.
     Away(Vec<Away>),
 }
@@ -200,6 +144,17 @@ pub enum Forwarding {
     Works,
     /// With the cause.
     Broken(String),
+}
+
+/// The outcome of [`Request::Recall`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecallReport {
+    /// What has become of each job.
+    pub jobs: Vec<Recalled>,
+    /// What has become of each service and container.
+    pub workloads: Vec<RecalledWorkload>,
+    /// The notes of each migration.
+    pub notes: Vec<RecallNotes>,
 }
 
 /// What has become of a job that was asked to come home.
@@ -268,9 +223,4 @@ pub struct RelayFailure {
     pub pid: u32,
     /// What has failed, and what that means for the process.
     pub message: String,
-}
-
-impl RelayFailure {
-    /// The start of a note in a [`MigrationReport`] that is the message of a failure.
-    pub const NOTE: &str = "relay failure: ";
 }

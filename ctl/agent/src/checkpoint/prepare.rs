@@ -227,7 +227,7 @@ pub(super) fn prepare(
     if request.clones || request.is_requeued {
         implied.extend([&destination::FILE_UNSAVED, &destination::FILE_KEPT]);
     }
-    risks::enforce(&mut all, Some(restore.accepted), &implied);
+    risks::enforce(&mut all, Some(&restore.request.accepted), &implied);
     if all.iter().any(ObstacleReport::refuses) {
         return Err(Failure::not_movable(all).in_other_words("restored"));
     }

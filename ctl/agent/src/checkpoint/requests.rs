@@ -7,7 +7,6 @@ use crate::api::checkpoint::Place;
 use crate::api::checkpoint::RestoreRequest;
 use crate::api::checkpoint::Settings;
 use crate::api::checkpoint::PEER;
-use crate::api::extension::Extension;
 use crate::api::Reply;
 use crate::checkpoint::claims;
 use crate::checkpoint::output::Sink;
@@ -63,7 +62,6 @@ pub(crate) fn checkpoint(
     agent: &Arc<Agent>,
     uid: Option<u32>,
     mut request: CheckpointRequest,
-    extension: &Extension,
     stream: &UnixStream,
 ) -> Result<Reply, Failure> {
     let file = passed(stream)?
@@ -105,14 +103,14 @@ pub(crate) fn checkpoint(
         Sink::Folder(folder) if request.place == Place::Series => Some(folder),
         _ => None,
     };
-    let mut with_data = extension.with_data;
     // One between periodic checkpoints must not lack their files or their encryption.
     if let Some(folder) = series.filter(|_| request.settings == Settings::default()) {
         let settings = schedules::settings_of(agent, &job, folder);
-        (request.settings, with_data) = settings
+        let (settings, with_data) = settings
             .map_err(system_error("the schedule"))?
             .unwrap_or_default();
-        with_data |= extension.with_data;
+        request.settings = settings;
+        request.with_data |= with_data;
     }
     let schedules = series.is_some() && request.settings.every_ms.is_some() && !request.stops;
     if schedules {
@@ -123,8 +121,6 @@ pub(crate) fn checkpoint(
         Save {
             agent,
             request: &request,
-            with_data,
-            accepted: &extension.accepted,
             job: &job,
             user,
             cancel,
@@ -139,7 +135,7 @@ pub(crate) fn checkpoint(
             request.target,
             folder,
             &request.settings,
-            with_data,
+            request.with_data,
         )
         .map_err(system_error("periodic checkpoints"))?;
     }
@@ -151,7 +147,6 @@ pub(crate) fn restore(
     agent: &Arc<Agent>,
     uid: Option<u32>,
     request: &RestoreRequest,
-    extension: &Extension,
     mut stream: &UnixStream,
 ) -> Result<(), Failure> {
     let mut files = passed(stream)?;
@@ -188,7 +183,6 @@ pub(crate) fn restore(
         Restore {
             agent,
             request,
-            accepted: &extension.accepted,
             folder: folder.as_ref(),
             user,
             caller: &caller,

@@ -17,7 +17,6 @@ use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
-use crate::outcome::Rebuilt;
 use crate::plan::ArrivalPlan;
 use crate::process::Process;
 use crate::shared::doubt::Doubt;
@@ -33,6 +32,7 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_runtime::container::transfer::Parts;
 use pmig_state::checkpoint::feed::feed;
@@ -81,7 +81,7 @@ impl Restore<'_> {
             prepare(self, &mut saved, claims.was_restored)
         })?;
         let (vessel, rebuilt) = self.build(id, &saved, &prepared, &mut phases)?;
-        let mut notes = rebuilt.describe();
+        let mut notes = rebuilt.notes.clone();
         if self.request.caller.is_some() && prepared.caller.is_none() {
             notes.push(
                 "it runs detached: it is a service or a container, or has namespaces of its own"
@@ -146,7 +146,7 @@ impl Restore<'_> {
         saved: &Saved,
         prepared: &Prepared,
         phases: &mut Phases<'_>,
-    ) -> Result<(Box<dyn Destination>, Rebuilt), Failure> {
+    ) -> Result<(Box<dyn Destination>, Ready), Failure> {
         let (
             agent,
             Prepared {

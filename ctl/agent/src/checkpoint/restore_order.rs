@@ -14,8 +14,6 @@ use std::sync::Arc;
 pub(super) struct Restore<'a> {
     pub(super) agent: &'a Agent,
     pub(super) request: &'a RestoreRequest,
-    /// The codes of the risks that the user has accepted.
-    pub(super) accepted: &'a [String],
     pub(super) folder: Option<&'a Folder>,
     pub(super) user: Option<&'a User>,
     /// The `pmigctl` that asks.

@@ -7,6 +7,7 @@ use crate::agent::Agent;
 use crate::api::checkpoint::CheckpointReport;
 use crate::api::checkpoint::CheckpointRequest;
 use crate::api::checkpoint::PEER;
+use crate::api::migrate::MigrateRequest;
 use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Output;
 use crate::checkpoint::output::Sink;
@@ -53,7 +54,6 @@ use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
@@ -108,9 +108,6 @@ fn is_visitor(pid: u32) -> io::Result<bool> {
 pub(super) struct Save<'a> {
     pub(super) agent: &'a Agent,
     pub(super) request: &'a CheckpointRequest,
-    pub(super) with_data: bool,
-    /// The codes of the risks that the user has accepted.
-    pub(super) accepted: &'a [String],
     /// The first process.
     pub(super) job: &'a Process,
     pub(super) user: Option<&'a User>,
@@ -167,29 +164,25 @@ impl Save<'_> {
     }
 
     fn plan(&self) -> Plan {
-        let options = MigrateOptions {
+        let request = MigrateRequest {
             home: HomeMode::Sever,
+            copies: self.request.settings.copies.or(Some(CopyMode::Memory)),
             copy_dirs: self.request.settings.copy_dirs.clone(),
-            is_unprivileged: self.user.is_some(),
-            without_homefs: true,
-            is_checkpoint: true,
-            ..MigrateOptions::default()
+            ..MigrateRequest::of(self.request.target.clone())
         };
         Plan {
             goal: Goal::Checkpoint {
                 stops: self.request.stops,
             },
             protects_clients: !self.request.settings.severs,
-            checkpoint_data: match (self.with_data, self.is_periodic) {
+            checkpoint_data: match (self.request.with_data, self.is_periodic) {
                 (true, _) => CheckpointData::Saved,
                 // Nobody would read the notes.
                 (false, true) => CheckpointData::Ignored,
                 (false, false) => CheckpointData::Listed,
             },
-            copies: self.request.settings.copies.or(Some(CopyMode::Memory)),
-            options,
             user: self.user.cloned(),
-            ..Plan::of(self.request.target.clone())
+            ..Plan::new(request)
         }
     }
 
@@ -253,7 +246,7 @@ impl Save<'_> {
                 .settings
                 .severs
                 .then_some(&source::INPUT_UNSAVED);
-            risks::enforce(&mut all, Some(self.accepted), severed.as_slice());
+            risks::enforce(&mut all, Some(&self.request.accepted), severed.as_slice());
         }
         match all.iter().any(ObstacleReport::refuses) {
             true => Err(refusal(all).in_other_words("saved")),
@@ -283,7 +276,7 @@ impl Save<'_> {
             process: self.job.clone(),
             stopped: self.request.stops,
             settings: self.request.settings.clone(),
-            with_data: self.with_data,
+            with_data: self.request.with_data,
             shared_files: shared().map_err(failure(FailureCode::SystemError))?,
         })
     }
@@ -343,7 +336,8 @@ impl Save<'_> {
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
-        let notes = crate::outcome::decode_skipped(source.notes(), &mut survey.obstacles);
+        source.note_skipped_files(&mut survey.obstacles);
+        let notes = source.notes();
         let note = |text| Found::new(&source::PRECOPY_FAILED, text).report();
         survey.obstacles.extend(notes.into_iter().map(note));
         let frozen = if stops {

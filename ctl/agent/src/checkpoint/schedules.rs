@@ -307,6 +307,8 @@ impl Schedule {
             stops: false,
             forces: false,
             timeout_ms: None,
+            with_data: self.with_data,
+            accepted: Vec::new(),
         };
         let admitted = self
             .uid
@@ -321,8 +323,6 @@ impl Schedule {
         let save = Save {
             agent,
             request: &request,
-            with_data: self.with_data,
-            accepted: &[],
             job: &self.job,
             user,
             cancel: &cancel,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The balancer's thread: feeds [`pmig_cluster::balancer`] and carries out its decisions.
 
+use crate::api::migrate::MigrateRequest;
 use crate::history::HistoryRecord;
 use crate::plan;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,6 @@ use pmig_cluster::offer::Node;
 use pmig_cluster::offer::LOAD_WINDOW;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
-use pmig_proto::MigrateOptions;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_sys::sync::lock;
@@ -138,21 +138,20 @@ impl BalanceLoop<'_> {
             // The refusal has brought a fresh offer.
             return balancer::INTERVAL;
         };
-        // The notes of a guest that came by hand have been read.
-        let options = MigrateOptions {
-            is_unattended: !info.is_pinned,
-            ..MigrateOptions::default()
-        };
-        let plan = plan::Plan {
-            options,
-            job: info,
+        let request = MigrateRequest {
             // Pre-copy would let it go on allocating.
             strategy: if decision.cause == Cause::Memory {
                 StrategyName::StopAndCopy
             } else {
                 StrategyName::Auto
             },
-            ..plan::Plan::of(Target::Process(*pid))
+            ..MigrateRequest::of(Target::Process(*pid))
+        };
+        let plan = plan::Plan {
+            // The notes of a guest that came by hand have been read.
+            is_unattended: !info.is_pinned,
+            job: info,
+            ..plan::Plan::new(request)
         };
 
         if let Err(failure) = &reservation {

@@ -3,9 +3,9 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Quote;
+use crate::api::migrate::Migrated;
 use crate::cluster::jobs::Usage;
 use crate::migrate::phases::Observer;
-use crate::outcome::Migrated;
 use crate::plan::Plan;
 use crate::residents::JobInfo;
 use pmig_cluster::balancer::reservation_seconds;
@@ -196,7 +196,7 @@ impl Place<'_> {
     }
 
     fn verb(&self) -> &'static str {
-        match self.plan.options.home {
+        match self.plan.request.home {
             _ if self.plan.job.is_new => "run",
             mode if mode.is_drain() => "drain",
             _ => "to-best",
@@ -215,7 +215,7 @@ impl Place<'_> {
             return busy.clone();
         }
         // A drain then offers the members of its group one by one.
-        let is_group_too_new = !self.plan.companions.is_empty()
+        let is_group_too_new = !self.plan.request.companions.is_empty()
             && failures
                 .values()
                 .all(|one| one.code == FailureCode::PeerVersion);

@@ -26,7 +26,6 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_sys::procfs::tasks;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -64,13 +63,17 @@ pub(crate) fn place(
 ) -> Result<Reply, Failure> {
     let config = agent.options.config.read()?;
     let admitted = uid
-        .map(|uid| users::for_placement(uid, &plan))
+        .map(|uid| users::for_placement(uid, &plan.request))
         .transpose()?;
-    let (mut demand, mut info) =
-        place::describe(agent, &plan.target, &plan.companions, &placement.labels)?;
+    let (mut demand, mut info) = place::describe(
+        agent,
+        &plan.request.target,
+        &plan.request.companions,
+        &placement.labels,
+    )?;
     let (mut is_selected, mut launch) = (false, None);
     if placement.is_new {
-        let facts = ProcessFacts::read(plan.target.pid())
+        let facts = ProcessFacts::read(plan.request.target.pid())
             .map_err(system_error("the process"))?
             .unwrap_or_default();
         if selection::is_slurms(&facts).map_err(system_error("the process"))? {
@@ -86,7 +89,7 @@ pub(crate) fn place(
             info.labels.extend(config.balance.labels.iter().cloned());
         }
         (info.is_new, info.is_balanced, info.is_pinned) =
-            (true, is_selected, !plan.host.is_empty());
+            (true, is_selected, !plan.request.host.is_empty());
         (info.home, info.moves, info.relay_cost) = (agent.cluster.name(), 0, 0.0);
         launch = Some([facts.parent, facts.pid]);
         // A migration is not free.
@@ -102,29 +105,31 @@ pub(crate) fn place(
             relay_cost: LOAD_MARGIN / cpus.max(1) as f32,
             ..demand
         };
-        plan.options = MigrateOptions {
-            is_unattended: true,
-            ..MigrateOptions::default()
-        };
+        // A user may get the agent's rights below.
+        (plan.request.home, plan.request.copy_dirs) = Default::default();
+        plan.is_unattended = true;
     }
     // The balancer would move a selected process with the agent's rights too.
     if let Some(user) = admitted.as_ref().filter(|_| !is_selected) {
         users::confine(user, &mut plan)?;
     }
     plan.job = info;
-    let is_named = |node: &Node| plan.host.is_empty() || plan.host == node.name;
+    let is_named = |node: &Node| plan.request.host.is_empty() || plan.request.host == node.name;
     let is_known = || {
         agent
             .cluster
             .known()
             .is_ok_and(|all| all.iter().any(is_named))
     };
-    if !plan.host.is_empty() && !is_known() && !agent.cluster.candidates()?.iter().any(is_named) {
+    if !plan.request.host.is_empty()
+        && !is_known()
+        && !agent.cluster.candidates()?.iter().any(is_named)
+    {
         return Err(Failure::new(
             FailureCode::UnknownHost,
             format!(
                 "the cluster has no node {}: see `pmigctl nodes --all`",
-                plan.host
+                plan.request.host
             ),
         ));
     }
@@ -144,9 +149,11 @@ pub(crate) fn place(
         plan: &plan,
         demand,
         may_use: &may_use,
-        has_fallback: placement.is_new && plan.host.is_empty() && placement.labels.is_empty(),
+        has_fallback: placement.is_new
+            && plan.request.host.is_empty()
+            && placement.labels.is_empty(),
     };
-    let report = watched(stream, plan.timeout_ms, |cancel, observer| {
+    let report = watched(stream, plan.request.timeout_ms, |cancel, observer| {
         let _slot = agent.shares.take(uid, cancel)?;
         if let Some(pids) = launch {
             // Without `CONFIG_SCHED_INFO` the launch stays in the load for a second.
@@ -157,5 +164,5 @@ pub(crate) fn place(
         }
         place.run(cancel, observer)
     })?;
-    Ok(report.map_or(Reply::Stayed, |migrated| Reply::Migrated(migrated.encode())))
+    Ok(report.map_or(Reply::Stayed, Reply::Migrated))
 }

@@ -14,6 +14,7 @@ use pmig_proto::write_body;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Purpose;
 use pmig_switchover::Custody;
 use pmig_switchover::Rival;
 use pmig_wire::message::MessageKind;
@@ -90,7 +91,7 @@ pub(super) fn follow(
         let address = PeerAddress::parse(&next, agent.port())
             .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
         let mut connection =
-            workload_call::call(agent.transport.as_ref(), &address, workload_call::CUSTODY)?;
+            workload_call::call(agent.transport.as_ref(), &address, Purpose::Custody)?;
         write_body(connection.as_mut(), &question)?;
         let answer = read_body::<Answer<Custody>>(connection.as_mut())?;
         match answer.0.map_err(Failure::sanitized)? {
@@ -104,7 +105,7 @@ pub(super) fn follow(
     ))
 }
 
-/// Answers a call for [`workload_call::CUSTODY`].
+/// Answers a call for [`Purpose::Custody`].
 pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
     workload_call::accept(agent, connection)?;
     let Question { name, lineage } = read_body(connection)?;

@@ -16,6 +16,7 @@ use pmig_proto::write_body;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Purpose;
 use pmig_switchover::Conflict;
 use pmig_switchover::Rival;
 use pmig_switchover::Standing;
@@ -89,7 +90,7 @@ fn ask(agent: &Agent, workload: &Workload, rival: &Rival) -> Result<Standing, Fa
     let address = PeerAddress::parse(&rival.address, agent.port())
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     let mut connection =
-        workload_call::call(agent.transport.as_ref(), &address, workload_call::OWNERSHIP)?;
+        workload_call::call(agent.transport.as_ref(), &address, Purpose::Ownership)?;
     let claim = Claim {
         workload: workload.name.clone(),
         asked_lineage: rival.lineage.clone(),
@@ -103,7 +104,7 @@ fn ask(agent: &Agent, workload: &Workload, rival: &Rival) -> Result<Standing, Fa
         .map_err(Failure::sanitized)
 }
 
-/// Answers a call for [`workload_call::OWNERSHIP`].
+/// Answers a call for [`Purpose::Ownership`].
 pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
     workload_call::accept(agent, connection)?;
     let claim: Claim = read_body(connection)?;

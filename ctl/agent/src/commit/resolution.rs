@@ -354,7 +354,7 @@ pub(crate) fn answer_queries(agent: &Agent, address: &PeerAddress) -> Result<(),
     let mut connection = agent.transport.connect(address, CONNECT_LIMIT)?;
     peer::greet(
         connection.as_mut(),
-        &peer::hello(agent, Purpose::Doubts, Vec::new()),
+        &peer::hello(agent, Purpose::Doubts),
         ANSWER_LIMIT,
     )?;
     loop {

@@ -15,6 +15,7 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Body;
 use pmig_proto::Failure;
+use pmig_proto::Purpose;
 use pmig_switchover::Custody;
 use pmig_switchover::LogChunk;
 use pmig_switchover::Workloads;
@@ -85,7 +86,7 @@ pub(crate) fn send_logs(
             None => opened.insert(workload_call::call(
                 agent.transport.as_ref(),
                 home,
-                workload_call::LOGS,
+                Purpose::Logs,
             )?),
         };
         write_body(
@@ -102,7 +103,7 @@ pub(crate) fn send_logs(
     })
 }
 
-/// Answers a call for [`workload_call::LOGS`].
+/// Answers a call for [`Purpose::Logs`].
 pub(crate) fn receive_logs(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
     workload_call::accept(agent, connection)?;
     while let Lines(Some((sender, chunk))) = read_body(connection)? {

@@ -6,7 +6,6 @@ use crate::drain::selection::pod_of;
 use crate::drain::selection::Choice;
 use crate::membership::belonging_to;
 use crate::membership::candidates::workload_cgroup;
-use pmig_host::process::cgroup_of;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree::is_below;
 use pmig_host::process_tree::lineage;
@@ -31,11 +30,6 @@ pub struct Member {
 /// Returns whether a process in `cgroup` is part of a container of root.
 pub(crate) fn is_in_container(cgroup: &str) -> bool {
     workload_cgroup(cgroup).is_some_and(|cgroup| !cgroup.ends_with(".service"))
-}
-
-/// Returns whether the agent would look for workloads that belong to this process, unless told that the list is final.
-pub fn may_attract(pid: u32) -> io::Result<bool> {
-    Ok(workload_cgroup(&cgroup_of(pid)?).is_some())
 }
 
 /// Returns the services and containers among the `roots` of the selected trees, and those that belong to them.

@@ -235,6 +235,7 @@ fn check_process(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failur
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::migrate::Migrated;
     use pmig_core::obstacle::destination;
     use pmig_core::obstacle::source;
     use pmig_proto::ExitStatus;
@@ -254,8 +255,6 @@ mod tests {
         busy_for: usize,
         /// A workload that belongs to the selected ones.
         linked: Option<u32>,
-        /// The first destination takes no groups.
-        is_old: bool,
         is_last_chance: bool,
         /// Each first member needs the second.
         needs: Vec<(u32, u32)>,
@@ -306,14 +305,9 @@ mod tests {
             members: &[(u32, Target)],
             to: usize,
             is_dry: bool,
-        ) -> Result<MigrationReport, Failure> {
-            if self.is_old && to == 0 && members.len() > 1 {
-                return Err(Failure::new(FailureCode::PeerVersion, "no groups"));
-            }
-            let mut report = MigrationReport {
-                destination: NAMES[to].to_owned(),
-                ..MigrationReport::default()
-            };
+        ) -> Result<Migrated, Failure> {
+            let mut migrated = Migrated::default();
+            migrated.report.destination = NAMES[to].to_owned();
             for (pid, _) in members {
                 self.migrate(*pid, to, is_dry).map_err(|mut failure| {
                     for refusal in &mut failure.obstacles {
@@ -321,11 +315,9 @@ mod tests {
                     }
                     failure
                 })?;
-                report
-                    .notes
-                    .push(format!("w{pid} runs there as {}", pid + 100));
+                migrated.members.push((format!("w{pid}"), pid + 100));
             }
-            Ok(report)
+            Ok(migrated)
         }
 
         fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
@@ -337,7 +329,7 @@ mod tests {
             }
         }
 
-        fn migrate(&self, pid: u32, to: usize, _: bool) -> Result<MigrationReport, Failure> {
+        fn migrate(&self, pid: u32, to: usize, _: bool) -> Result<Migrated, Failure> {
             self.tried.lock().expect("not poisoned").push((pid, to));
             if to == 0 && self.tried().len() <= self.busy_for {
                 return Err(Failure::new(FailureCode::Busy, "later").on(Side::Destination));
@@ -353,11 +345,14 @@ mod tests {
                     "/x",
                 )
                 .report()])),
-                _ => Ok(MigrationReport {
-                    destination: NAMES[to].to_owned(),
-                    destination_pid: pid,
-                    downtime_us: 7,
-                    ..MigrationReport::default()
+                _ => Ok(Migrated {
+                    report: MigrationReport {
+                        destination: NAMES[to].to_owned(),
+                        destination_pid: pid,
+                        downtime_us: 7,
+                        ..MigrationReport::default()
+                    },
+                    ..Migrated::default()
                 }),
             }
         }
@@ -422,19 +417,6 @@ mod tests {
                 .collect::<String>(),
             "ccc"
         );
-    }
-
-    #[test]
-    fn workloads_move_one_by_one_if_no_destination_takes_groups() {
-        for (destinations, to) in [(1, 0), (2, 1)] {
-            let host = FakeHost {
-                is_old: true,
-                ..FakeHost::default()
-            };
-            let report = plan_for(destinations, &[5, 6].map(contained), &host).run(&host);
-            assert_eq!((report.moved(), report.stayed()), (2, 0));
-            assert_eq!(host.tried(), [(5, to), (6, to)]);
-        }
     }
 
     #[test]

@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The threads of a drain, one for each destination, and which failures make them try another.
 
+use crate::api::migrate::Migrated;
 use crate::drain::group::Member;
 use crate::drain::report::Item;
 use crate::drain::report::Outcome;
-use crate::outcome::Migrated;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
@@ -35,7 +34,7 @@ pub trait Host: Sync {
     /// Returns the refusals and notes for `process`.
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
     /// Migrates the process to the destination with index `to`, or makes a dry run of that.
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
+    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<Migrated, Failure>;
 
     /// Returns the workloads that move as one group, given the `roots` of the selected trees.
     #[doc(hidden)]
@@ -49,7 +48,7 @@ pub trait Host: Sync {
         _members: &[(u32, Target)],
         _to: usize,
         _is_dry: bool,
-    ) -> Result<MigrationReport, Failure> {
+    ) -> Result<Migrated, Failure> {
         Err(Failure::new(
             FailureCode::NotMovable,
             "this host moves no groups",
@@ -209,7 +208,6 @@ impl<'a> Work<'a> {
 
     /// Offers a process to each destination in turn, and retries those that were busy.
     fn offer(&self, batch: &mut [&mut Item], mut left: Vec<usize>) {
-        let mut without_groups = Vec::new();
         for retry in (0..=RETRIES).take_while(|retry| *retry == 0 || self.host.has_time()) {
             if retry > 0 && !left.is_empty() {
                 self.host.pause();
@@ -226,20 +224,10 @@ impl<'a> Work<'a> {
                 {
                     left.push(to);
                 }
-                if matches!(&batch[0].outcome, Outcome::Failed { failure } if takes_no_group(batch.len(), failure))
-                {
-                    without_groups.push(to);
-                }
             }
         }
         // Give up on those still busy, or every other process would wait as long.
         self.lose(|to| left.contains(&to));
-        if !without_groups.is_empty() {
-            tracing::warn!("the destination's release takes no groups: services and containers move one by one");
-            for single in batch.chunks_mut(1) {
-                self.offer(single, without_groups.clone());
-            }
-        }
     }
 
     /// Tries one destination. Returns whether another should be tried.
@@ -254,9 +242,8 @@ impl<'a> Work<'a> {
         };
         let failure = match result {
             Err(failure) => failure,
-            Ok(report) => {
-                let migrated = Migrated::decode(report);
-                let mut remarks = migrated.remarks();
+            Ok(migrated) => {
+                let mut remarks = migrated.notes();
                 let Migrated {
                     report: mut migration,
                     members,
@@ -291,9 +278,7 @@ impl<'a> Work<'a> {
             && !is_gone(failure.code);
         if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
             self.lose(|_| true);
-        } else if concerns_all(failure.code)
-            || (concerns_destination(failure.code) && !takes_no_group(batch.len(), &failure))
-        {
+        } else if concerns_all(failure.code) || concerns_destination(failure.code) {
             self.lose(|one| one == to);
         }
         match batch {
@@ -322,11 +307,6 @@ fn holds_back(item: &Item) -> bool {
         }
         (outcome, _) => *outcome == Outcome::Refused,
     }
-}
-
-/// Returns whether a destination that is too old for a batch of this `size` may take its members one by one.
-fn takes_no_group(size: usize, failure: &Failure) -> bool {
-    size > 1 && failure.code == FailureCode::PeerVersion
 }
 
 /// Gives each member its own refusals, or else the failure of the group. One that has exited does not make the others gone.

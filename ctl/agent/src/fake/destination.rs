@@ -10,13 +10,13 @@ use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::machine::Received;
-use crate::outcome::Precopied;
-use crate::outcome::Rebuilt;
 use crate::plan::ArrivalPlan;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Precopied;
 use pmig_proto::Prepared;
+use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_runtime::container::transfer::Parts;
@@ -100,7 +100,7 @@ impl Destination for FakeDestination {
         _store: Option<PageStore>,
     ) -> Result<Prepared, Failure> {
         Ok(Prepared {
-            ahead: plan.precopy_bytes != 0,
+            has_room: plan.precopy_bytes != 0,
         })
     }
 
@@ -128,7 +128,7 @@ impl Destination for FakeDestination {
         streams: &[Box<dyn Connection>],
         prepared: Prepared,
     ) -> Result<Precopied, Failure> {
-        Ok(Precopied::Pages(match prepared.ahead {
+        Ok(Precopied::Pages(match prepared.has_room {
             true => self.receive_round(streams[0].as_ref())?,
             false => 0,
         }))
@@ -156,16 +156,17 @@ impl Destination for FakeDestination {
         })
     }
 
-    fn rebuild(&mut self, _postcopy: Vec<Box<dyn Connection>>) -> Result<Rebuilt, Failure> {
+    fn rebuild(&mut self, _postcopy: Vec<Box<dyn Connection>>) -> Result<Ready, Failure> {
         self.kernel.machine.step("finish")?;
         let (session, pid) = (self.session, self.pid);
         self.kernel
             .call(|kernel| kernel.freeze(session, &[pid], Duration::from_secs(1)))?;
         self.kernel
             .call(|kernel| kernel.restore(session, pid, &self.captured))?;
-        Ok(Rebuilt {
+        Ok(Ready {
             pid,
             notes: self.differences(),
+            served_shares: Vec::new(),
             came_home: false,
         })
     }

@@ -12,11 +12,10 @@ use pmig_state::image::tree::Tree;
 pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
     let targets = Vec::from_iter(pids.iter().copied().map(Target::Process));
     let member = |(predecessors, target): (usize, &Target)| Plan {
-        target: target.clone(),
         member: Some(MemberPlan {
             name: name_of(target),
-            is_named: *target == plan.target,
-            reason: (*target != plan.target).then(|| "it is connected".to_owned()),
+            is_named: *target == plan.request.target,
+            reason: (*target != plan.request.target).then(|| "it is connected".to_owned()),
             targets: targets.clone(),
             predecessors,
             pod_size: 1,
@@ -24,7 +23,7 @@ pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
             shares_data: true,
             discovery: None,
         }),
-        ..plan.clone()
+        ..plan.with_target(target.clone())
     };
     targets.iter().enumerate().map(member).collect()
 }
@@ -35,7 +34,7 @@ fn name_of(target: &Target) -> String {
 
 /// Returns the records of a member's workload.
 pub(super) fn records(plan: &Plan) -> Vec<u8> {
-    let Some(member) = plan.grouped() else {
+    let Some(member) = plan.member.as_ref() else {
         return Vec::new();
     };
     let group = member.targets.iter().map(|target| Member {

@@ -295,10 +295,17 @@ impl Machine for FakeMachine {
         None
     }
 
+    fn require(&self, target: &Target) -> Result<(), Failure> {
+        let process = self.host.process(target.pid());
+        process.map(drop).ok_or_else(|| {
+            Failure::new(FailureCode::NoSuchProcess, format!("there is no {target}"))
+        })
+    }
+
     fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
-        let pid = plan.target.pid();
+        let pid = plan.request.target.pid();
         let mut records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
-        if plan.options.is_checkpoint {
+        if plan.is_checkpoint() {
             records.clone_from(&self.checkpoints()?.records);
         }
         records.extend(group::records(plan));

@@ -41,7 +41,7 @@ impl FakeSource {
         plan: &Plan,
         _survey: &Survey,
     ) -> Result<Self, Failure> {
-        let pid = plan.target.pid();
+        let pid = plan.request.target.pid();
         let kernel = machine.open()?;
         let session = kernel.call(|kernel| kernel.session_new(Role::Source.into(), migration))?;
         Ok(Self {

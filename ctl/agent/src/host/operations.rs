@@ -39,7 +39,9 @@ use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::undo_log::UndoLog;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::SessionInfo;
+use pmig_sys::procfs::stat::Stat;
 use pmig_sys::sync::lock;
 use std::io;
 use std::path::Path;
@@ -60,6 +62,12 @@ impl Machine for HostMachine {
             Role::Source => compare::compare(&own, &theirs),
             Role::Destination => compare::compare(&theirs, &own),
         }))
+    }
+
+    fn has_other_vdso(&self, facts: &[u8]) -> Result<bool, Failure> {
+        let there = HostFacts::from_bytes(facts).map_err(failure(FailureCode::ProtocolError))?;
+        let here = HostFacts::lasting().map_err(failure(FailureCode::SystemError))?;
+        Ok(!here.has_vdso_of(&there))
     }
 
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
@@ -87,15 +95,25 @@ impl Machine for HostMachine {
         inits.map_err(failure(FailureCode::CaptureFailed))
     }
 
+    fn require(&self, target: &Target) -> Result<(), Failure> {
+        let Target::Process(pid) = target else {
+            return members(target).map(drop);
+        };
+        let stat = Stat::read(*pid)
+            .unless_gone()
+            .map_err(failure(FailureCode::SystemError))?;
+        stat.map(drop).ok_or_else(|| targets::no_processes(target))
+    }
+
     fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
         let mut plan = plan.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
-            let moved = members(&plan.target)?;
+            let moved = members(&plan.request.target)?;
             let own = process_tree::below(&own).map_err(failure(FailureCode::SystemError))?;
             let first = own.first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {
-                plan.addresses.extend(addresses);
+                plan.request.addresses.extend(addresses);
             }
         }
         match plan.checkpoint_data {

@@ -145,24 +145,18 @@ impl Stream {
         Ok(PageTotals::default())
     }
 
-    /// Sends this stream's share of the `pages` of a running process, which may have exited. With `ends` they are a page
+    /// Sends this stream's share of the `pages` of a running process, which may have exited. They are a page
     /// stream of their own.
-    pub(crate) fn send_batch(
-        &mut self,
-        whose: (u32, u32),
-        pages: &[PageRange],
-        ends: bool,
-    ) -> Outcome {
+    pub(crate) fn send_batch(&mut self, whose: (u32, u32), pages: &[PageRange]) -> Outcome {
         self.tell(&PageHeader::new(whose.1.into(), 0))?;
-        match self.send(whose, pages, ends) {
-            Err(error) if error.is_gone() && ends => {
+        match self.send(whose, pages, true) {
+            Err(error) if error.is_gone() => {
                 // Past the connection, which might put a key update where the peer's module reads.
                 let (socket, end) = (self.module().1.as_raw_fd(), PageHeader::new(0, 0));
                 let sent = socket::send(socket, end.as_bytes(), MsgFlags::MSG_NOSIGNAL);
                 sent.map(|_| PageTotals::default())
                     .map_err(|errno| lost(errno.into()))
             }
-            Err(error) if error.is_gone() => Ok(PageTotals::default()),
             sent => Ok(sent?),
         }
     }

@@ -9,29 +9,22 @@ use crate::peer;
 use pmig_core::obstacle::destination::IMAGE_SENT;
 use pmig_net::link::Link;
 use pmig_proto::Failure;
+use pmig_proto::Fetch;
+use pmig_proto::Fetched;
 use pmig_proto::ObstacleReport;
-use pmig_runtime::container::image::EngineKind;
 use pmig_runtime::container::transfer::Stream;
-use pmig_state::earlier_peer;
-use pmig_state::resources::container::codec;
 
 /// Returns whether a migration with these `obstacles` of the destination has the exchange.
 pub(super) fn is_needed(obstacles: &[ObstacleReport]) -> bool {
     obstacles.iter().any(|one| one.code == IMAGE_SENT.code)
 }
 
-/// Returns whether it has the exchange anyway, for the log of the container in `records`. The other agent has this `version`.
-pub(super) fn streams_log(version: &str, records: &[u8]) -> bool {
-    earlier_peer::streams_logs(version)
-        && codec::among(records).is_some_and(|image| image.engine == EngineKind::Docker)
-}
-
 /// Answers the requests. Returns the bytes sent.
 pub(super) fn serve(agent: &Agent, link: &Link, source: &mut dyn Source) -> Result<u64, Failure> {
     let mut sent = 0;
-    while !peer::receive_wanted(agent, link)?.is_empty() {
+    while !peer::receive_announced::<Fetch>(agent, link)?.is_empty() {
         let bytes = source.read_image()?;
-        peer::send_wanted(link, &bytes)?;
+        peer::send_announced::<Fetched>(link, &bytes)?;
         sent += bytes.len() as u64;
     }
     Ok(sent)

@@ -4,9 +4,9 @@
 //! Each is an ordinary migration on its own thread, and the destination knows the others only as [`siblings`]. They keep in step
 //! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
 
+use crate::api::migrate::Migrated;
 use crate::journal::Entry;
 use crate::journal::Journal;
-use crate::outcome::Migrated;
 use crate::siblings;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
@@ -107,7 +107,7 @@ impl Group {
         let Some(mut first) = failed.and_then(|index| results[index].clone().err()) else {
             return results.into_iter().collect();
         };
-        // One may still be in doubt. A destination of an earlier release gives up one that it cannot thaw.
+        // One may still be in doubt.
         let moved: Vec<String> = results
             .iter()
             .flatten()
@@ -337,11 +337,14 @@ mod tests {
             Group::run(
                 Cancel::new().attempts(2).expect("tokens"),
                 |_, index, _| match index {
-                    0 => Ok(Migrated::decode(MigrationReport {
-                        pid: 5,
-                        destination_pid: 7,
-                        ..MigrationReport::default()
-                    })),
+                    0 => Ok(Migrated {
+                        report: MigrationReport {
+                            pid: 5,
+                            destination_pid: 7,
+                            ..MigrationReport::default()
+                        },
+                        ..Migrated::default()
+                    }),
                     _ => Err(Failure::new(FailureCode::RestoreFailed, "not thawed")
                         .owned_by(Owner::SourceRunning)),
                 },

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Transfers private copies of package files, such as libraries, of which the destination has another version. Each
-//! request and reply is a `Wanted` message with its records on the control link; an empty request ends the exchange.
+//! Transfers private copies of package files, such as libraries, of which the destination has another version. The
+//! exchange of [`Fetch`] and [`Fetched`] is on the control link.
 
 use crate::agent::Agent;
 use crate::host::common::own_tree;
@@ -9,6 +9,8 @@ use pmig_core::obstacle::destination::PRIVATE_COPY;
 use pmig_net::link::Link;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
+use pmig_proto::Fetch;
+use pmig_proto::Fetched;
 use pmig_proto::ObstacleReport;
 use pmig_state::resources::private_copies::transfer::open_marked;
 use pmig_state::resources::private_copies::transfer::server_with;
@@ -31,14 +33,14 @@ pub(super) fn serve(
     let tree = own_tree(records)?;
     let (uses, mut server, mut sent) = (tree.uses(), server_with(ids.clone()), 0);
     loop {
-        let request = peer::receive_wanted(agent, link)?;
+        let request = peer::receive_announced::<Fetch>(agent, link)?;
         if request.is_empty() {
             return Ok(sent);
         }
         let reply = server
             .reply(&request, |id| Ok(open_marked(&tree, &uses, id)))
             .map_err(system_error("a private copy"))?;
-        peer::send_wanted(link, &reply)?;
+        peer::send_announced::<Fetched>(link, &reply)?;
         sent += reply.len() as u64;
     }
 }
@@ -51,11 +53,11 @@ pub(super) fn fetch<T>(
 ) -> Result<T, Failure> {
     let mut lost = None;
     let result = work(&mut |request| {
-        let reply =
-            peer::send_wanted(link, request).and_then(|()| peer::receive_wanted(agent, link));
+        let reply = peer::send_announced::<Fetch>(link, request)
+            .and_then(|()| peer::receive_announced::<Fetched>(agent, link));
         reply.map_err(|failure| io::Error::other(lost.insert(failure).to_string()))
     });
     let done = lost.map_or(result, Err)?;
-    peer::send_wanted(link, &[])?;
+    peer::send_announced::<Fetch>(link, &[])?;
     Ok(done)
 }

@@ -3,14 +3,14 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::api::migrate::Migrated;
 use crate::api::RecallNotes;
+use crate::api::RecallReport;
 use crate::api::Recalled;
 use crate::api::RecalledWorkload;
-use crate::api::Reply;
 use crate::drain::tickets::Departure;
 use crate::drain::tickets::Flags;
 use crate::drain::tickets::Tickets;
-use crate::outcome::recall_notes;
 use crate::peer;
 use crate::recall::messages::Claim;
 use crate::recall::messages::Fate;
@@ -29,8 +29,8 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
+use pmig_proto::Purpose;
 use pmig_switchover::Workloads;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
@@ -47,16 +47,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Through how many hosts something is followed.
 const MAX_HOPS: usize = 16;
 
-/// Recalls everything. The released reply has only the jobs, so the workloads follow it, and then the notes of each migration.
-pub(crate) fn serve(
+/// Recalls everything.
+pub(crate) fn run(
     agent: &Agent,
-    client: &mut UnixStream,
+    client: &UnixStream,
     is_dry: bool,
     accepted: &[String],
-) -> Result<(), Failure> {
+) -> Result<RecallReport, Failure> {
     let deadline = Instant::now() + BOOT_LIMIT;
     let (notes, accepted) = (Mutex::default(), risks::of_recall(accepted));
-    match watched(client, None, |cancel, _| {
+    let (jobs, workloads) = watched(client, None, |cancel, _| {
         Recall {
             agent,
             cancel,
@@ -66,14 +66,23 @@ pub(crate) fn serve(
             notes: &notes,
         }
         .run()
-    }) {
-        Ok((jobs, workloads)) => {
-            write_body(client, &Reply::Recalled(jobs))?;
-            write_body(client, &Answer(Ok(workloads)))?;
-            let mut notes = std::mem::take(&mut *lock(&notes)).into_iter();
-            Ok(notes.try_for_each(|notes| write_body(client, &Answer(Ok(notes))))?)
-        }
-        Err(failure) => Ok(write_body(client, &Reply::Failed(failure))?),
+    })?;
+    let notes = std::mem::take(&mut *lock(&notes));
+    Ok(RecallReport {
+        jobs,
+        workloads,
+        notes,
+    })
+}
+
+/// Returns the notes of a migration from another `host`, safe to print.
+fn recall_notes(host: &str, migrated: Migrated) -> RecallNotes {
+    let migrated = migrated.sanitized();
+    RecallNotes {
+        host: printable(host),
+        pid: migrated.report.destination_pid,
+        notes: migrated.notes(),
+        obstacles: migrated.report.obstacles,
     }
 }
 
@@ -183,11 +192,7 @@ impl Recall<'_> {
     ) -> Result<Vec<Fate>, Failure> {
         self.cancel.check()?;
         let mut connection = loop {
-            match workload_call::call(
-                self.agent.transport.as_ref(),
-                address,
-                workload_call::RECALL,
-            ) {
+            match workload_call::call(self.agent.transport.as_ref(), address, Purpose::Recall) {
                 Err(failure)
                     if matches!(
                         failure.code,
@@ -216,27 +221,13 @@ impl Recall<'_> {
                 accepted: self.accepted.to_vec(),
             },
         )?;
-        let answer: Answer<Vec<Fate>> = read_body(connection.as_mut()).map_err(|error| {
-            let text = format!("its agent went away ({error}): recall again when that is back");
-            Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown)
-        })?;
-        let fates = answer.0?;
-        if let Some(Fate::Home(pid)) = fates.iter().find(|fate| matches!(fate, Fate::Home(_))) {
-            let report = read_body::<Answer<MigrationReport>>(connection.as_mut());
-            let notes = match report.map_err(Failure::from).and_then(|answer| answer.0) {
-                Ok(report) => recall_notes(&address.host, report),
-                Err(failure) => RecallNotes {
-                    host: printable(&address.host),
-                    pid: *pid,
-                    obstacles: Vec::new(),
-                    notes: vec![format!(
-                        "{address} has not sent the notes of this migration, which needs pmig 0.9.0 there: {}",
-                        failure.sanitized()
-                    )],
-                },
-            };
-            lock(self.notes).push(notes);
-        }
+        let answer: Answer<(Vec<Fate>, Option<Migrated>)> = read_body(connection.as_mut())
+            .map_err(|error| {
+                let text = format!("its agent went away ({error}): recall again when that is back");
+                Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown)
+            })?;
+        let (fates, migrated) = answer.0?;
+        lock(self.notes).extend(migrated.map(|migrated| recall_notes(&address.host, migrated)));
         Ok(fates)
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! What follows a [`crate::workload_call::RECALL`]. Variants are only ever added.
+//! What follows a [`pmig_proto::Purpose::Recall`].
 
 use crate::drain::tickets::Flags;
 use pmig_net::transport::address::PeerAddress;
@@ -10,8 +10,8 @@ use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// Has something sent to the caller. The answer has a [`Fate`] for each thing. Since 0.9.0, the report of the migration
-/// follows it if anything is [`Fate::Home`]. To hang up cancels the migration.
+/// Has something sent to the caller. The answer has a [`Fate`] for each thing, and the result of the migration
+/// if anything is [`Fate::Home`]. To hang up cancels the migration.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Order {
     /// The caller's name, and the port of its agent.

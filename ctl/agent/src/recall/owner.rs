@@ -3,6 +3,8 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::api::migrate::MigrateRequest;
+use crate::api::migrate::Migrated;
 use crate::commit::visits;
 use crate::drain::tickets::Tickets;
 use crate::plan::Plan;
@@ -23,7 +25,6 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::Target;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
@@ -55,14 +56,8 @@ pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Resu
         .run()
         .map_err(system_error("the recall"))
     });
-    write_body(connection.as_mut(), &Answer(fates))?;
-    if let Some(report) = report.into_inner() {
-        if let Err(error) = write_body(connection.as_mut(), &Answer(Ok(report))) {
-            // A caller before 0.9.0 hangs up; a later one tells its user.
-            tracing::debug!(%error, "the caller of a recall has not taken the report");
-        }
-    }
-    Ok(())
+    let answer = fates.map(|fates| (fates, report.into_inner()));
+    Ok(write_body(connection.as_mut(), &Answer(answer))?)
 }
 
 struct Recall<'a> {
@@ -72,7 +67,7 @@ struct Recall<'a> {
     host: &'a str,
     cancel: &'a Cancel,
     /// Of the one migration that an order makes.
-    report: &'a OnceLock<MigrationReport>,
+    report: &'a OnceLock<Migrated>,
 }
 
 impl Recall<'_> {
@@ -89,25 +84,25 @@ impl Recall<'_> {
         }
     }
 
-    fn send(&self, plan: Plan) -> Fate {
-        let plan = Plan {
+    fn send(&self, request: MigrateRequest) -> Fate {
+        let request = MigrateRequest {
             dry_run: self.order.is_dry,
             accepted: self.order.accepted.clone(),
-            job: JobInfo::of_recall(),
+            targets_only: true,
             host: self.host.to_owned(),
             port: self.order.port,
             copies: self.order.flags.copies,
             bandwidth: self.order.flags.bandwidth,
-            ..plan
+            ..request
+        };
+        let plan = Plan {
+            job: JobInfo::of_recall(),
+            ..Plan::new(request)
         };
         self.agent
             .migrate_to_host(plan, self.cancel, &|_| {})
             .map_or_else(Fate::Stays, |migrated| {
-                Fate::Home(
-                    self.report
-                        .get_or_init(|| migrated.encode())
-                        .destination_pid,
-                )
+                Fate::Home(self.report.get_or_init(|| migrated).report.destination_pid)
             })
     }
 
@@ -119,14 +114,13 @@ impl Recall<'_> {
                 .filter(|departure| departure.ticket.node != self.agent.cluster.name());
             return Ok(next.map_or(Fate::Unknown, |departure| Fate::MovedOn(departure.address)));
         };
-        let mut plan = Plan::of(Target::Process(pid));
-        plan.is_final = true;
+        let mut request = MigrateRequest::of(Target::Process(pid));
         // This host must not become its home node.
-        plan.options.home = match self.order.flags.severs {
+        request.home = match self.order.flags.severs {
             true => HomeMode::Sever,
             false => HomeMode::Drain,
         };
-        let fate = self.send(plan);
+        let fate = self.send(request);
         if matches!(fate, Fate::Home(_)) && !self.order.is_dry {
             tickets.remove(id)?;
         }
@@ -146,10 +140,9 @@ impl Recall<'_> {
         }
         let mut running = found.iter().flatten().cloned();
         let sent = running.next().map_or(Fate::Unknown, |first| {
-            self.send(Plan {
+            self.send(MigrateRequest {
                 companions: running.collect(),
-                is_final: true,
-                ..Plan::of(first)
+                ..MigrateRequest::of(first)
             })
         });
         if let Some(Err(error)) = (matches!(sent, Fate::Home(_)) && !self.order.is_dry)

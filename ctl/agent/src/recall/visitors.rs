@@ -3,6 +3,8 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::api::migrate::MigrateRequest;
+use crate::api::migrate::Migrated;
 use crate::api::Recalled;
 use crate::drain::tickets::Tickets;
 use crate::peer;
@@ -20,7 +22,6 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::Purpose;
 use pmig_proto::Target;
 use pmig_state::resources::homefs::capture::client_of;
@@ -39,7 +40,7 @@ type Terms<'a> = (bool, &'a [String]);
 pub(crate) fn all(
     agent: &Agent,
     terms: Terms<'_>,
-    arrived: &dyn Fn(&str, MigrationReport),
+    arrived: &dyn Fn(&str, Migrated),
 ) -> Vec<Recalled> {
     let Some(table) = agent.machine.ties() else {
         return Vec::new();
@@ -66,7 +67,7 @@ fn one(
     record: &Record,
     deadline: Instant,
     terms: Terms<'_>,
-    arrived: &dyn Fn(&str, MigrationReport),
+    arrived: &dyn Fn(&str, Migrated),
 ) -> Option<Recalled> {
     while !table.is_linked(record.key())? && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);
@@ -79,17 +80,17 @@ fn one(
         let mut connection = peer::call(
             agent.transport.as_ref(),
             &address,
-            Purpose::Recall(record.migration),
+            Purpose::RecallVisitor(record.migration),
         )?;
         peer::leave_to_control_link(agent, connection.as_ref())?;
         write_body(
             connection.as_mut(),
             &Answer(Ok((terms.0, terms.1.to_vec()))),
         )?;
-        let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
-        let report = answer.0.map_err(Failure::sanitized)?;
-        let pid = report.destination_pid;
-        arrived(&host, report);
+        let answer = read_body::<Answer<Migrated>>(connection.as_mut())?;
+        let migrated = answer.0.map_err(Failure::sanitized)?;
+        let pid = migrated.report.destination_pid;
+        arrived(&host, migrated);
         Ok(pid)
     };
     let result = ask();
@@ -118,7 +119,7 @@ fn send(
     agent: &Agent,
     export: MigrationId,
     (is_dry, accepted): Terms<'_>,
-) -> Result<MigrationReport, Failure> {
+) -> Result<Migrated, Failure> {
     let records = agent.machine.ties().map(|table| table.records());
     for record in records.unwrap_or_default() {
         let End::FileClient {
@@ -131,13 +132,16 @@ fn send(
         };
         let is_alive = || client_of(root).map_err(system_error("the process"));
         if origin.migration == export && root != 0 && is_alive()? == Some(record.process.pid) {
-            let plan = Plan {
+            let request = MigrateRequest {
                 host: origin.host,
                 port: origin.port,
                 dry_run: is_dry,
                 accepted: accepted.to_vec(),
+                ..MigrateRequest::of(Target::Process(root))
+            };
+            let plan = Plan {
                 job: JobInfo::of_recall(),
-                ..Plan::of(Target::Process(root))
+                ..Plan::new(request)
             };
             let ticket = agent.cluster.residents.info(root, String::new()).ticket;
             let ticket = ticket.filter(|_| !is_dry);
@@ -147,7 +151,7 @@ fn send(
                     tracing::warn!(%error, "cannot remove a used ticket");
                 }
             }
-            return Ok(migrated.encode());
+            return Ok(migrated);
         }
     }
     let text = "its first process has ended, or that host restricts this one to users: migrate it from there";

@@ -102,7 +102,7 @@ pub(super) fn call(
         port: origin.port,
     };
     let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
-    let hello = peer::hello(agent, purpose, Vec::new());
+    let hello = peer::hello(agent, purpose);
     peer::greet(connection.as_mut(), &hello, agent.options.link.silence)?;
     Ok(connection)
 }

@@ -205,15 +205,6 @@ pub struct ContainerImage {
 }
 
 impl ContainerImage {
-    /// Returns whether it is podman's, and has no unit, pod, stdin or terminal. Earlier releases take no other.
-    pub fn is_plain_podman(&self) -> bool {
-        self.engine == EngineKind::Podman
-            && self.unit.is_none()
-            && self.pod.is_none()
-            && self.input == 0
-            && self.outputs != [0, 0]
-    }
-
     /// Returns what [`Engine::remove`](crate::container::engine::Engine::remove) deletes with it: its volumes and its pod, or for a
     /// system container the name of its storage.
     pub(crate) fn owned(&self) -> Vec<String> {

@@ -17,7 +17,6 @@ use nix::sched::setns;
 use nix::sched::CloneFlags;
 use nix::unistd::fchdir;
 use nix::unistd::pivot_root;
-use pmig_core::obstacle::source::DATA_MOVES;
 use pmig_core::obstacle::source::LAYER_WALKED;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
@@ -25,7 +24,6 @@ use pmig_host::paths::path_of;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
-use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::mount;
 use pmig_sys::procfs;
@@ -195,18 +193,6 @@ pub(crate) fn claim(
     Ok(())
 }
 
-/// Leaves the layer to the file manifest, for a destination that takes no replica of it.
-pub fn leave_to_manifest(workload: &mut Workload, found: &mut Vec<Found>) {
-    for item in workload.items.extract_if(.., |item| is_layer(item)) {
-        let path = format!("{} (", item.path.display());
-        found.retain(|note| note.obstacle != &DATA_MOVES || !note.object.starts_with(&path));
-        found.push(Found::new(
-            &LAYER_WALKED,
-            "the destination has release 0.9 or earlier",
-        ));
-    }
-}
-
 /// Makes `replica` the writable layer of the created container with this `init`. The calling thread is in a copy of its mount
 /// namespace, which gets the new root too.
 ///
@@ -284,6 +270,7 @@ fn ensure_mount_point(path: &Path, mount: &File) -> io::Result<()> {
 mod tests {
     use super::*;
     use nix::sched::unshare;
+    use pmig_host::workload::Workload;
     use std::process::Command;
 
     fn overlay_with(options: &str) -> io::Result<Vec<MountInfo>> {
@@ -323,15 +310,8 @@ mod tests {
             let (workload, notes) = claimed(options)?;
             assert!(workload.items.is_empty() && notes[0].object.contains(cause));
         }
-        let (mut workload, mut notes) = claimed(plain)?;
+        let (workload, notes) = claimed(plain)?;
         assert!(notes.is_empty() && is_layer(&workload.items[0]));
-        notes.push(Found::new(&DATA_MOVES, "/u (1 MiB, writable layer)"));
-        leave_to_manifest(&mut workload, &mut notes);
-        assert!(workload.items.is_empty());
-        assert_eq!(
-            Vec::from_iter(notes.iter().map(|note| note.obstacle.code)),
-            ["layer-walked"]
-        );
         Ok(())
     }
 

@@ -75,22 +75,22 @@ pub fn workload_name(image: &ContainerImage) -> String {
 }
 
 /// Returns what can be replicated of a container, and notes on what cannot. Other volumes go into the file manifest, and
-/// other bind mounts are compared. With `None` it is no workload. `has_maintenance` is false for a checkpoint, and for a
-/// destination up to release 0.6.
+/// other bind mounts are compared. With `None` it is no workload. A checkpoint, for which
+/// `is_migration` is false, has only volumes, bind mounts and the root file system of LXC.
 pub fn candidates(
     container: &Container,
     init: u32,
-    has_maintenance: bool,
+    is_migration: bool,
 ) -> io::Result<Option<(Vec<DataItem>, Vec<Found>)>> {
     let image = &container.image;
-    let binds = match image.engine.is_system() && has_maintenance && image.odd.is_none() {
+    let binds = match image.engine.is_system() && is_migration && image.odd.is_none() {
         true => setns::outside(|| system_binds(image, init))?,
         false => Vec::new(),
     };
     if let Some(path) = replicated_root(image) {
         let role = match image.engine {
             EngineKind::Lxc => ROOTFS_ROLE,
-            _ if has_maintenance => ROOT_ROLE,
+            _ if is_migration => ROOT_ROLE,
             _ => return Ok(None),
         };
         if let Some(note) = archived_root(image)? {
@@ -109,19 +109,19 @@ pub fn candidates(
     }
     if image.odd.is_some()
         || image.engine.is_sandbox()
-        || !(has_maintenance || image.siblings.is_empty())
+        || !(is_migration || image.siblings.is_empty())
     {
         return Ok(None);
     }
     if !has_replicas(image) {
-        return Ok(has_maintenance.then_some((binds, Vec::new())));
+        return Ok(is_migration.then_some((binds, Vec::new())));
     }
     setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
         let mounts = mountinfo::of(&init.to_string())?;
         let (mut items, mut notes) =
             mounted_items(sources(&inspected), &mountinfo::of("self")?, &mounts)?;
-        if has_maintenance {
+        if is_migration {
             layer::claim(&image.changes, &mounts, (&mut items, &mut notes))?;
             let (files, staying) = compose::belongings(image.engine, &inspected)?;
             items.extend(files);

@@ -10,7 +10,7 @@ mod program;
 mod spool;
 
 use crate::cli::output;
-use crate::cli::Progress;
+use crate::cli::progress::Progress;
 use crate::cli::SlurmArgs;
 use crate::cmd::checkpoint;
 use crate::cmd::context::Context;
@@ -19,7 +19,6 @@ use allocation::Allocation;
 use anyhow::ensure;
 use anyhow::Context as _;
 use job::Job;
-use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
@@ -251,16 +250,14 @@ impl Batch<'_> {
             stops,
             forces: false,
             timeout_ms: None,
+            with_data: false,
+            // `srun` gives each task a pipe, and a requeued job gets a new one.
+            accepted: vec![INPUT_UNSAVED.code.to_owned()],
         };
         let saved = checkpoint::patiently(|| {
             checkpoint::save(
                 &self.context.socket,
                 &request,
-                // `srun` gives each task a pipe, and a requeued job gets a new one.
-                &Extension {
-                    accepted: vec![INPUT_UNSAVED.code.to_owned()],
-                    ..Extension::default()
-                },
                 &self.allocation.directory,
                 &Progress::new("", true),
             )

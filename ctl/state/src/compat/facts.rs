@@ -58,8 +58,8 @@ impl HostClocks {
     }
 }
 
-/// The facts that decide whether two hosts are compatible. Agents exchange them first, as JSON, so that agents of
-/// different versions can still report why they are incompatible.
+/// The facts that decide whether two hosts are compatible. Agents exchange them as JSON, and checkpoints store them
+/// so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostFacts {
@@ -94,27 +94,9 @@ pub struct HostFacts {
     pub namespaces: HostNamespaces,
     /// Limits that apply to every process.
     pub limits: HostLimits,
-    /// [`pmig_relay::VERSION`] of pmigctl; 0 if it relays no ties.
-    pub relay: u32,
-    /// Whether the agent knows the records of copied directory trees.
-    pub copies_directories: bool,
-    /// Whether it knows homefs.
-    pub has_homefs: bool,
-    /// Whether it gives a visitor the whole view of its home node.
-    pub has_view: bool,
-    /// Whether it directs pre-copy by orders, and reports how long post-copy has stalled the processes.
-    pub stages_memory: bool,
     /// Whether its vDSO can be redirected to another, and the reverse.
     pub redirects_vdso: bool,
-    /// Whether it takes private copies of installed files.
-    pub takes_private_copies: bool,
-    /// Whether it takes [more than plain podman containers](pmig_runtime::container::image::ContainerImage::is_plain_podman).
-    pub knows_engines: bool,
-    /// Whether it takes containers of LXC and Incus.
-    pub knows_system_containers: bool,
-    /// Whether it takes rootless containers and pods.
-    pub knows_rootless_containers: bool,
-    /// The optional features of the kernel; `None` if the agent only migrates within one series.
+    /// The optional features of the kernel; `None` in a checkpoint that is restored only within its series.
     pub kernel_features: Option<BTreeSet<String>>,
 }
 
@@ -157,19 +139,10 @@ impl HostFacts {
                 .map_or_else(String::new, |bytes| digest(&bytes)),
             page_size: page_size()?,
             abi: pmig_wire::ABI_VERSION,
-            relay: pmig_relay::VERSION,
             cpu: CpuFacts::read(&read(system::CPUINFO)?),
             boot_id: read(&procfs::path::sysctl("kernel/random/boot_id"))?,
             namespaces: HostNamespaces::own(),
-            copies_directories: true,
-            has_homefs: true,
-            has_view: true,
-            stages_memory: true,
             redirects_vdso: Code::own().map_err(unread("the vDSO"))?.is_some(),
-            takes_private_copies: true,
-            knows_engines: true,
-            knows_system_containers: true,
-            knows_rootless_containers: true,
             kernel_features: Some(
                 kernel_features::probe().map_err(unread("the kernel's features"))?,
             ),

@@ -9,16 +9,15 @@ use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
 use pmig_proto::printable;
 use std::io;
 
-/// Lists the accounts of this host that differ on the peer. `facts` are its answer to a
-/// [request](crate::resources::accounts::table::request).
-pub fn check_peer(facts: &[u8]) -> io::Result<Vec<Check>> {
-    match Table::among(facts) {
-        Some(there) => compare(&Table::read()?, &there),
+/// Lists the accounts of this host that differ on the peer. It may have withheld its `accounts`.
+pub fn check_peer(accounts: Option<&[u8]>) -> io::Result<Vec<Check>> {
+    match accounts {
+Some(there) => compare(&Table::read()?, &Table::decode(there)?),
         None => Ok(vec![Check::new(
             ACCOUNT_DIFFERS.code,
             CheckStatus::Warn,
             "the peer does not list its accounts",
-            "compare /etc/passwd and /etc/group yourself; the peer runs an earlier pmig, limits this host to some users, or has too many",
+            "compare /etc/passwd and /etc/group yourself; the peer limits this host to some users, or has too many",
         )]),
     }
 }
@@ -45,7 +44,6 @@ fn compare(here: &Table, there: &Table) -> io::Result<Vec<Check>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::facts::HostFacts;
     use crate::resources::accounts::table;
 
     #[test]
@@ -70,16 +68,12 @@ mod tests {
     }
 
     #[test]
-    fn the_accounts_travel_among_facts_that_still_decode() -> Result<(), Box<dyn std::error::Error>>
-    {
-        let facts = HostFacts::default().to_bytes()?;
-        let (request, answer) = (table::request(&facts)?, table::answer(&facts)?);
-        assert!(table::is_requested(&request) && !table::is_requested(&facts));
-        for bytes in [&request, &answer] {
-            assert_eq!(HostFacts::from_bytes(bytes)?, HostFacts::default());
-        }
-        assert_eq!(check_peer(&answer)?[0].status, CheckStatus::Ok);
-        assert_eq!(check_peer(&facts)?[0].status, CheckStatus::Warn);
+    fn withheld_accounts_are_a_warning() -> io::Result<()> {
+        assert_eq!(
+            check_peer(table::encode()?.as_deref())?[0].status,
+            CheckStatus::Ok
+        );
+        assert_eq!(check_peer(None)?[0].status, CheckStatus::Warn);
         Ok(())
     }
 }

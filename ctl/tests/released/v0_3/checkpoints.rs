@@ -70,11 +70,23 @@ fn every_byte_of_memory_and_files_is_read() {
     golden::assert_lines(&file("checkpoints/extents.txt"), &lines);
 }
 
+const CAPABILITIES: [&str; 6] = [
+    "relay",
+    "copies_directories",
+    "has_homefs",
+    "has_view",
+    "stages_memory",
+    "takes_private_copies",
+];
+
 #[test]
 fn their_summaries_are_read_whole() {
     for (name, saved) in all() {
         let released = serde_json::from_slice(&saved.checkpoint.description.summary);
-        let released = released.expect("JSON");
+        let mut released: serde_json::Value = released.expect("JSON");
+        // These told peers what the agent could do, and say nothing about a checkpoint.
+        let host = released["host"].as_object_mut().expect("facts");
+        host.retain(|key, _| !key.starts_with("knows_") && !CAPABILITIES.contains(&key.as_str()));
         golden::assert_covers(&name, &json!(saved.summary), &released, &[]);
         assert_eq!(saved.summary.release, "0.3.0");
     }

@@ -5,7 +5,8 @@ use crate::samples::active;
 use crate::samples::failure;
 use crate::samples::id;
 use crate::samples::obstacles;
-use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::migrate::MigrateRequest;
+use pmig_agent::api::migrate::Migrated;
 use pmig_agent::checkpoint::api::*;
 use pmig_agent::cluster::api::*;
 use pmig_cluster::balancer::Cause;
@@ -19,8 +20,6 @@ use pmig_cluster::placement::Demand;
 use pmig_proto::Body;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
-use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PhaseTime;
@@ -58,14 +57,6 @@ pub(crate) fn migrate(host: &str) -> MigrateRequest {
     }
 }
 
-pub(crate) fn options(home: HomeMode, copy_dirs: &[&str]) -> MigrateOptions {
-    MigrateOptions {
-        home,
-        copy_dirs: copy_dirs.iter().map(Into::into).collect(),
-        ..MigrateOptions::default()
-    }
-}
-
 pub(super) fn placement(is_new: bool) -> Placement {
     Placement {
         labels: vec!["gpu".into(), "rack=2".into()],
@@ -74,18 +65,21 @@ pub(super) fn placement(is_new: bool) -> Placement {
 }
 
 /// A migration with each kind of tie, and a page wait.
-pub(super) fn migrated() -> MigrationReport {
+pub(super) fn migrated() -> Migrated {
     let note = |kind| ObstacleReport {
         code: format!("tie-{kind}"),
         ..obstacles().remove(1)
     };
     let kinds = "parent terminal listener pipe unix-socket connection files";
-    let mut report = MigrationReport {
+    let report = MigrationReport {
         obstacles: kinds.split(' ').map(note).collect(),
         ..crate::samples::report()
     };
-    report.set_page_wait(1009);
-    report
+    Migrated {
+        report,
+        page_wait_us: 1009,
+        ..Migrated::default()
+    }
 }
 
 pub(crate) fn ties() -> Vec<TieReport> {
@@ -114,6 +108,8 @@ pub(super) fn periodic() -> CheckpointRequest {
         stops: false,
         forces: true,
         timeout_ms: Some(30_000),
+        with_data: false,
+        accepted: Vec::new(),
     }
 }
 
@@ -125,6 +121,8 @@ pub(super) fn stopping(place: Place) -> CheckpointRequest {
         stops: true,
         forces: false,
         timeout_ms: None,
+        with_data: false,
+        accepted: Vec::new(),
     }
 }
 

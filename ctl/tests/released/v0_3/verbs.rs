@@ -81,13 +81,15 @@ fn check(name: &str, command: &str, request: Request, reply: Frame) {
 fn migrate() {
     let migrated = || frame(Reply::Migrated(samples::migrated()));
     let mut request = samples::migrate("node2");
-    request.luggage.copies = Some(CopyMode::Update);
-    let request = Request::MigrateWith(request, samples::options(HomeMode::Never, &["/data"]));
+    (request.copies, request.home) = (Some(CopyMode::Update), HomeMode::Never);
+    request.copy_dirs.push("/data".into());
+    let request = Request::Migrate(Box::new(request));
     let command = "migrate --home=never --copy-dir /data container:web node2";
     check("migrate", command, request, migrated());
 
-    let (options, placement) = (MigrateOptions::default(), samples::placement(false));
-    let request = Request::Place(samples::migrate(""), options, placement);
+    let mut request = samples::migrate("");
+    request.placement = Some(samples::placement(false));
+    let request = Request::Migrate(Box::new(request));
     let command = "migrate --to-best --where gpu,rack=2 container:web";
     check("migrate-to-best", command, request.clone(), migrated());
     let reply = failed(FailureCode::NoDestination);
@@ -188,14 +190,16 @@ fn run() {
     fs::write(host.state.path().join("job"), "exit 42").expect("written");
     let command = "run --where gpu,rack=2 sh job";
     let requests = check_on(&host, "run", command, [frame(Reply::Stayed)], &[]);
-    let [Request::Place(_, _, placement)] = &requests[..] else {
+    let [Request::Migrate(request)] = &requests[..] else {
         panic!("{requests:?}");
     };
-    assert_eq!(placement, &samples::placement(true));
+    assert_eq!(request.placement, Some(samples::placement(true)));
 
     let (command, replies) = ("run --on node2 true", [failed(FailureCode::NoDestination)]);
     let requests = check_on(&Host::new(), "run-nowhere", command, replies, &[]);
-    assert!(matches!(&requests[..], [Request::Place(request, ..)] if request.host == "node2"));
+    assert!(
+        matches!(&requests[..], [Request::Migrate(request)] if request.placement.is_some() && request.host == "node2")
+    );
     check_on(
         &Host::new(),
         "run-missing",

@@ -7,6 +7,8 @@ use crate::v0_3;
 use crate::v0_3::verbs::check_file;
 use crate::v0_3::verbs::frame;
 use crate::verbs::Host;
+use pmig_agent::api::migrate::Migrated;
+use pmig_agent::api::RecallReport;
 use pmig_agent::api::*;
 use pmig_proto::HomeMode;
 
@@ -36,17 +38,17 @@ fn recalled() -> Reply {
         host: "node2".into(),
         result,
     };
-    Reply::Recalled(vec![
-        job(1201, Ok(1202)),
-        job(1203, Err(samples::failure())),
-    ])
+    let jobs = vec![job(1201, Ok(1202)), job(1203, Err(samples::failure()))];
+    Reply::Recalled(RecallReport {
+        jobs,
+        ..RecallReport::default()
+    })
 }
 
 fn migrate(home: HomeMode) -> Request {
-    Request::MigrateWith(
-        v0_3::samples::migrate("node2"),
-        v0_3::samples::options(home, &[]),
-    )
+    let mut request = v0_3::samples::migrate("node2");
+    request.home = home;
+    Request::Migrate(Box::new(request))
 }
 
 #[test]
@@ -57,9 +59,12 @@ fn relay_failures_keep_their_keys() {
     let ties = (Request::Ties, Reply::Ties(v0_3::samples::ties()));
     check("ties", [ties, (Request::RelayFailures, reply())], &[]);
 
-    let mut report = samples::report();
-    report.notes.push("relay failure: message".into());
-    let migrate = (migrate(HomeMode::Always), Reply::Migrated(report));
+    let migrated = Migrated {
+        report: samples::report(),
+        relay_failures: vec!["message".into()],
+        ..Migrated::default()
+    };
+    let migrate = (migrate(HomeMode::Always), Reply::Migrated(migrated));
     check("migrate --home=always container:web node2", [migrate], &[]);
 
     let host = Host::new().with_agent([Reply::Event(Event::RelayFailure(relay_failure()))]);
@@ -68,7 +73,13 @@ fn relay_failures_keep_their_keys() {
 
 #[test]
 fn a_recall_keeps_its_keys() {
-    let recall = (Request::Recall, recalled());
+    let recall = (
+        Request::Recall {
+            is_dry: false,
+            accepted: Vec::new(),
+        },
+        recalled(),
+    );
     check("undrain --recall", [recall], &[]);
 }
 

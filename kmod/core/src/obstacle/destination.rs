@@ -32,7 +32,7 @@ obstacles! {
         "nothing to do: they use the same protocol";
     KERNEL_RELEASE, Refusal, Both, "O16", "kernel-release",
         "the two hosts run different kernel series: {object}",
-        "upgrade pmig on both hosts; a checkpoint of an older pmig needs the series that it was written on";
+        "restore it on the kernel series that it was written on";
     KERNEL_BUILD, Note, Both, "O16", "kernel-build",
         "the two hosts run different kernel builds: {object}",
         "nothing to do unless the program needs a driver or a config option that only one of them has";
@@ -57,12 +57,6 @@ obstacles! {
     CHECK_FAILED, Refusal, Destination, "O21", "check-failed",
         "the destination cannot check {object}",
         "remove the cause of that error on the destination, and try again";
-    PEER_OUTDATED, Refusal, Destination, "O21", "peer-outdated",
-        "the earlier pmig on one of the hosts could lose {object}",
-        "upgrade pmig on that host, which does not disturb its processes";
-    PEER_UNVERIFIED, Note, Destination, "O21", "peer-unverified",
-        "the earlier pmig on one of the hosts cannot compare {object}",
-        "compare the two hosts yourself, or upgrade pmig";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
         "use hosts of the same architecture";
@@ -288,7 +282,7 @@ obstacles! {
         "pull an image there first, if that is faster";
     ROOT_ARCHIVED, Note, Destination, "O19", "root-archived",
         "tar copies the root file system of {object}: the pause grows with its files, and they lose chattr flags",
-        "use pmig 0.8.0 or later, and only dir pools in /var/lib/incus without project quotas, on both hosts";
+        "use only dir pools in /var/lib/incus without project quotas, on both hosts";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
         "the engine on the destination already has a container or volume {object}",
         "remove or rename it on the destination";

@@ -71,9 +71,6 @@ obstacles! {
     FILE_NOT_COPIED, Note, Source, "F2", "file-not-copied",
         "{object} is not copied with its directory",
         "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
-    DATA_STAYS, Refusal, Source, "F2", "data-stays",
-        "the service keeps data in {object}, which would stay on this host",
-        "upgrade pmig on the destination, or add --copy-files";
     DATA_MOVES, Note, Source, "F2", "data-moves",
         "{object} moves along, and is set aside on this host",
         "nothing to do; --leave-dir keeps it here";
@@ -233,8 +230,8 @@ obstacles! {
         "{object} needs a home node, which kernel.yama.ptrace_scope=3 on this host rules out",
         "let the process emigrate instead, with --home=never";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
-        "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
-        "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";
+        "{object} has ties, but this host lacks a static pmig-relay that starts",
+        "install pmig-relay beside pmigctl or in /usr/libexec/pmig , or use --home=never";
     RELAY_BUSY, Refusal, Source, "F5", "relay-busy",
         "a file or socket that is relayed from the home node is busy: {object}",
         "try again in a moment";
@@ -320,9 +317,6 @@ obstacles! {
     SHADOW_STACK, Refusal, Source, "T11", "shadow-stack",
         "{object} has a user-mode shadow stack",
         "only if it may run without that protection, start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
-    AMX, Refusal, Source, "T10", "amx",
-        "{object} has permission to use Intel AMX",
-        "the destination needs pmig 0.11.0 or later for that";
 
     // Memory.
     USERFAULTFD, Refusal, Source, "F13", "userfaultfd",

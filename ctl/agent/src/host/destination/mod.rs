@@ -14,8 +14,6 @@ use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::machine::Received;
-use crate::outcome::Precopied;
-use crate::outcome::Rebuilt;
 use crate::plan::ArrivalPlan;
 use crate::policy::Allowance;
 use crate::ties::forwarding::takeover::TakeoverGuard;
@@ -30,7 +28,9 @@ use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Precopied;
 use pmig_proto::Prepared;
+use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::systemd::login;
@@ -207,7 +207,7 @@ pub(crate) struct HostDestination {
     /// The surveyed tree at first, then the captured one.
     pub(crate) tree: Tree,
     /// Whether pre-copy is directed by orders.
-    pub(crate) is_ordered: bool,
+    pub(crate) has_precopy: bool,
     /// What has arrived while this host prepared.
     head_start: Option<Arrived>,
     /// The first error that has left work for the freeze.
@@ -242,20 +242,16 @@ pub(crate) struct HostDestination {
 
 impl HostDestination {
     /// Returns the outcome so far.
-    pub(crate) fn rebuilt(&self) -> Rebuilt {
+    pub(crate) fn rebuilt(&self) -> Ready {
         let notes = self.vessels.restorer.notes().iter();
         let slow = self
             .precopy_failure
             .iter()
             .map(|cause| format!("an error on the destination has lengthened the pause: {cause}"));
-        Rebuilt {
+        Ready {
             pid: self.pid(),
-            notes: notes
-                .chain(&self.note)
-                .chain(&self.served)
-                .cloned()
-                .chain(slow)
-                .collect(),
+            notes: notes.chain(&self.note).cloned().chain(slow).collect(),
+            served_shares: self.served.clone(),
             came_home: self.deputy.is_some(),
         }
     }
@@ -280,7 +276,7 @@ impl Destination for HostDestination {
         if plan.expects_postcopy && !ahead {
             self.prepare_postcopy();
         }
-        Ok(Prepared { ahead })
+        Ok(Prepared { has_room: ahead })
     }
 
     fn receive_head_start(&mut self, streams: &[Box<dyn Connection>]) -> Result<(), Failure> {
@@ -317,7 +313,7 @@ impl Destination for HostDestination {
         if self.head_start.is_none() {
             self.open_streams(streams)?;
         }
-        let precopied = match prepared.ahead {
+        let precopied = match prepared.has_room {
             true => self.receive_precopy(streams[0].as_ref())?,
             false => {
                 self.prebuild();
@@ -373,7 +369,7 @@ impl Destination for HostDestination {
         Ok(Box::new(self.park()?))
     }
 
-    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Rebuilt, Failure> {
+    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Ready, Failure> {
         for connection in postcopy {
             self.connect(connection);
         }

@@ -15,7 +15,6 @@ use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
-use crate::outcome::SERVED;
 use crate::plan::ArrivalPlan;
 use crate::siblings::group_of;
 use crate::ties::forwarding::takeover;
@@ -65,7 +64,7 @@ impl HostDestination {
         let served = decided
             .iter()
             .filter(|one| one.obstacle.code == SHARE_SERVED.code);
-        let served = Vec::from_iter(served.map(|one| format!("{SERVED}{}", one.object)));
+        let served = Vec::from_iter(served.map(|note| note.object.to_string()));
         machine.return_listeners(&mut tree)?;
         let takeover = TakeoverGuard::begin(machine.ties.clone(), migration, &tree)
             .map_err(pmig_proto::system_error("the forwarded ports"))?;
@@ -151,7 +150,7 @@ impl HostDestination {
             precopy_failure: None,
             reservation,
             spare: None,
-            is_ordered: plan.is_ordered,
+            has_precopy: plan.precopy_bytes != 0,
             head_start: None,
             streams: Streams::default(),
             page_store: None,

@@ -6,12 +6,12 @@ use crate::host::destination::build_error;
 use crate::host::destination::receive_error;
 use crate::host::destination::HostDestination;
 use crate::host::streams::Stream;
-use crate::outcome::Precopied;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Precopied;
 use pmig_proto::Role;
 use pmig_state::image::file::OpenFile;
 use pmig_state::image::ranges;
@@ -100,7 +100,7 @@ impl HostDestination {
         // A deputy is recalled only after the freeze, and replaces this restore helper. After an error, the build asks again.
         self.prebuilds =
             self.may_build_ahead() && matches!(self.machine.deputy_of(&self.tree), Ok(None));
-        self.is_preopening = self.prebuilds && has_served && has_rounds && self.is_ordered;
+        self.is_preopening = self.prebuilds && has_served && has_rounds;
         let restorer = &mut self.vessels.restorer;
         let opened = match (self.prebuilds, self.is_preopening) {
             (_, true) => restorer.begin_preopen(&self.tree),
@@ -140,7 +140,7 @@ impl HostDestination {
 
     /// Returns whether private memory can be staged. A limit on the peer's memory would count forked pages many times.
     pub(super) fn can_stage(&self) -> bool {
-        self.is_ordered && self.may_build_ahead()
+        self.has_precopy && self.may_build_ahead()
     }
 
     fn may_build_ahead(&self) -> bool {
@@ -166,18 +166,16 @@ impl HostDestination {
         if head_start.is_none() {
             self.begin_staging()?;
         }
-        if self.is_ordered {
-            let stages = match self.vessels.restorer.staged().vessels {
-                Some(_) if self.is_preopening => STAGES | PREPARES,
-                Some(_) => STAGES,
-                None => 0,
-            };
-            let has_cached = self.machine.page_cache.expects(&host);
-            self.streams
-                .first()?
-                .write_all(&[stages, has_cached.into()])
-                .map_err(broken)?;
-        }
+        let stages = match self.vessels.restorer.staged().vessels {
+            Some(_) if self.is_preopening => STAGES | PREPARES,
+            Some(_) => STAGES,
+            None => 0,
+        };
+        let has_cached = self.machine.page_cache.expects(&host);
+        self.streams
+            .first()?
+            .write_all(&[stages, has_cached.into()])
+            .map_err(broken)?;
         let (mut known, none) = (PrecopiedPages::default(), PageCache::default());
         // Only the first layout of a process takes cached pages.
         let page_cache = head_start
@@ -188,12 +186,8 @@ impl HostDestination {
             .map_err(broken)?;
         let mut arrived =
             head_start.unwrap_or_else(|| Arrived::new(known, self.allowance.memory()));
-        if self.is_ordered {
-            self.follow_orders(&mut arrived, connection)?;
-            self.end_orders(&arrived)?;
-        } else {
-            arrived.pages = self.receive_stored(&arrived.receiver)?;
-        }
+        self.follow_orders(&mut arrived, connection)?;
+        self.end_orders(&arrived)?;
         let Arrived { receiver, pages } = arrived;
         self.check_precopy(&receiver, pages)?;
         Ok(receiver.finish().map(|stored| (pages, stored)))

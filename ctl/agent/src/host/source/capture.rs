@@ -96,7 +96,7 @@ impl HostSource {
         let description = Description {
             mode: CaptureMode::Frozen,
             copies: self.files.copies,
-            options: &self.plan.options,
+            options: &self.plan.survey_options(),
             container: self.departure.container.as_ref(),
             saved_binds: &saved_binds::points(&self.survey),
             may_use_all_cpus: cpu_origin::note::may_use_all(&self.survey),
@@ -105,9 +105,9 @@ impl HostSource {
             survey: &self.survey,
             kernel: self.frozen.kernel.as_mut(),
             ties: self.ties.as_mut(),
-            home: self.plan.options.home,
+            home: self.plan.home(),
             is_checkpoint: self.saver.is_some(),
-            redirects_vdso: self.plan.options.redirects_vdso,
+            redirects_vdso: self.plan.redirects_vdso,
         };
         let unreadable = || Failure::new(FailureCode::CaptureFailed, "cannot inspect the files");
         let entered = description.run(&mut tree, &mut selection)?;
@@ -184,7 +184,7 @@ impl HostSource {
                 .map_err(failure(FailureCode::CaptureFailed))?;
         }
         if let Some(ties) = &mut self.ties {
-            ties.begin(&self.machine, frozen, addresses, self.plan.options.home)?;
+            ties.begin(&self.machine, frozen, addresses, self.plan.home())?;
         }
         let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
         tree.addresses = addresses.to_vec();

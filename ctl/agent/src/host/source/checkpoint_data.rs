@@ -78,7 +78,7 @@ impl HostMachine {
         let is_container = workload.name.starts_with("container:");
         for item in moved(workload).filter(|item| !item.is_file && item.doubt.is_none()) {
             match &item.seen_at[..] {
-                _ if !is_container => plan.options.copy_dirs.push(item.path.clone()),
+                _ if !is_container => plan.request.copy_dirs.push(item.path.clone()),
                 [point] => plan
                     .saved_binds
                     .push(point.as_os_str().as_encoded_bytes().to_vec()),

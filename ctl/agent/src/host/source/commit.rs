@@ -27,7 +27,7 @@ impl HostSource {
     pub(super) fn park(mut self) -> Result<HostParked, Failure> {
         self.prepare()?;
         let late_clients = self.late_clients();
-        if self.plan.protects_clients || self.plan.options.protects_parent() {
+        if self.plan.protects_clients || self.plan.protects_parent() {
             late_clients
                 .iter()
                 .try_for_each(LateClients::require_none)
@@ -82,7 +82,7 @@ impl HostSource {
             arrives: false,
             supervisor,
             late_clients,
-            unrecorded: unrecorded(&self.survey).filter(|_| !self.plan.options.is_checkpoint),
+            unrecorded: unrecorded(&self.survey).filter(|_| !self.plan.is_checkpoint()),
             undo_log: self.undo_log,
             leftovers: self.leftovers,
             view: None,

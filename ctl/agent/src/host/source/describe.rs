@@ -9,7 +9,7 @@ use pmig_host::view::NamespaceViewGuard;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
+use pmig_proto::SurveyOptions;
 use pmig_runtime::container::image::Container;
 use pmig_state::capture;
 use pmig_state::image::capture_mode::CaptureMode;
@@ -38,7 +38,7 @@ pub(super) trait Selection {
 pub(super) struct Description<'a> {
     pub(super) mode: CaptureMode,
     pub(super) copies: Option<CopyMode>,
-    pub(super) options: &'a MigrateOptions,
+    pub(super) options: &'a SurveyOptions,
     pub(super) container: Option<&'a Container>,
     /// See [`crate::plan::Plan::saved_binds`].
     pub(super) saved_binds: &'a [Vec<u8>],
@@ -57,8 +57,8 @@ impl Description<'_> {
         selection: &mut dyn Selection,
     ) -> Result<Option<Entered>, Failure> {
         let failed = failure(FailureCode::CaptureFailed);
-        tree.copied.is_unprivileged = self.options.is_unprivileged;
-        tree.installed.is_enabled = self.options.offers_private_copies();
+        tree.copied.is_unprivileged = self.options.is_unprivileged && self.options.is_checkpoint;
+        tree.installed.is_enabled = !self.options.is_checkpoint;
         siblings::capture::link(tree, self.mode).map_err(&failed)?;
         if !tree.unix_messages.is_empty() {
             in_flight::borrow_in_flight(tree, selection.kernel()?, self.mode).map_err(&failed)?;

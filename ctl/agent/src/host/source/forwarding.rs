@@ -41,15 +41,14 @@ pub(super) struct SourceForwarding {
 }
 
 impl SourceForwarding {
-    /// Returns `None` unless `survey` is a workload that goes to a host which knows of forwarding.
+    /// Returns `None` unless `survey` is a workload that goes to another host.
     pub(super) fn of(
         machine: &HostMachine,
         plan: &Plan,
         survey: &Tree,
         container: Option<&ContainerImage>,
     ) -> Result<Option<Self>, Failure> {
-        let workload =
-            data::workload(survey).filter(|_| plan.has_maintenance && !plan.options.is_checkpoint);
+        let workload = data::workload(survey).filter(|_| !plan.is_checkpoint());
         let (Some(workload), Some(table), Some(state)) =
             (workload, &machine.ties, machine.state_directory())
         else {
@@ -65,7 +64,7 @@ impl SourceForwarding {
                 .err()
                 .map(|error| format!("this host cannot open pmig-relay: {error}")),
         };
-        let mode = match plan.options.home {
+        let mode = match plan.home() {
             _ if unavailable.is_some() => HomeMode::Never,
             // No connection keeps a visitor from going home.
             HomeMode::Drain if is_visitor => HomeMode::Temporary,
@@ -104,7 +103,6 @@ impl SourceForwarding {
                 keeps_ports: mode != HomeMode::Never && !is_visitor,
                 unavailable,
                 is_filtered,
-                forwards_udp: plan.forwards_udp,
                 addresses: here.iter().map(|own| own.address).collect(),
                 published,
                 firewalled: firewalled.map(|port| port.address).collect(),

@@ -86,8 +86,8 @@ impl HostMachine {
                 .and_then(|other| other.pod.first().copied())
                 .unwrap_or(member.pid);
             let mut own = plan_for(plan, member);
-            own.options.is_follower = leader != member.pid;
-            own.addresses.extend(&addresses);
+            own.is_follower = leader != member.pid;
+            own.request.addresses.extend(&addresses);
             let shares_with_container = items(std::slice::from_ref(&discovery)).any(|item| {
                 let overlaps = |other: &PathBuf| item.covers(other) || item.path.starts_with(other);
                 of_containers.iter().any(overlaps)
@@ -112,19 +112,19 @@ impl HostMachine {
 
     fn find_members(&self, plan: &Plan) -> Result<Vec<Linked>, Failure> {
         let (mut search, failed) = (Search::default(), system_error("finding its group"));
-        for target in iter::once(&plan.target).chain(&plan.companions) {
+        for target in iter::once(&plan.request.target).chain(&plan.request.companions) {
             require_main_process(target)?;
             if plan.user.is_some() || !search.add(target, None).map_err(&failed)? {
-                return match plan.companions.is_empty() {
+                return match plan.request.companions.is_empty() {
                     true => Ok(Vec::new()),
                     false => Err(refusal(format!("{target} cannot move in a group, which takes only the running services and containers of root"))),
                 };
             }
         }
-        if !plan.is_final && !plan.options.is_unattended {
+        if !plan.request.targets_only && !plan.is_unattended {
             let config = self.config.read()?;
             search
-                .extend(&config, &plan.addresses, &|name| {
+                .extend(&config, &plan.request.addresses, &|name| {
                     overrides_of(&config, plan, name)
                 })
                 .map_err(&failed)?;
@@ -196,11 +196,9 @@ impl HostMachine {
 }
 
 fn plan_for(plan: &Plan, member: &Linked) -> Plan {
-    Plan {
-        target: member.target.clone(),
-        companions: Vec::new(),
-        ..plan.clone()
-    }
+    let mut plan = plan.with_target(member.target.clone());
+    plan.request.companions.clear();
+    plan
 }
 
 fn items(all: &[Option<Discovery>]) -> impl Iterator<Item = &DataItem> {

@@ -169,9 +169,12 @@ impl Source for HostSource {
             Vec::from_iter(scattered),
             self.memory.failures.notes(),
             deltas::notes(&self.files.deltas),
-            crate::outcome::encode_skipped(&self.files.skipped),
         ]
         .concat()
+    }
+
+    fn skipped_files(&self) -> &[String] {
+        &self.files.skipped
     }
 
     fn read_image(&mut self) -> Result<Vec<u8>, Failure> {

@@ -12,10 +12,7 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_sys::kernel::PageTotals;
-use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
-use pmig_wire::pages::PACKED_MAGIC;
-use pmig_wire::pages::PAGE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::io;
 use std::io::Write;
@@ -89,18 +86,15 @@ pub(super) trait PageSink {
 /// The page streams, which switch to compression if the link is slow.
 pub(super) struct StreamSink<'a> {
     streams: &'a mut Streams,
-    /// Whether the destination expects orders.
-    is_ordered: bool,
     probes: Probes,
     /// How many bytes were sent before compression began.
     compressed_from: Option<u64>,
 }
 
 impl<'a> StreamSink<'a> {
-    pub(super) fn new(streams: &'a mut Streams, is_ordered: bool) -> Self {
+    pub(super) fn new(streams: &'a mut Streams) -> Self {
         Self {
             streams,
-            is_ordered,
             probes: Probes::default(),
             compressed_from: None,
         }
@@ -108,7 +102,7 @@ impl<'a> StreamSink<'a> {
 
     /// Like [`Self::new`], for a destination that does not read yet.
     pub(super) fn for_head_start(streams: &'a mut Streams) -> Self {
-        let mut sink = Self::new(streams, true);
+        let mut sink = Self::new(streams);
         sink.probes.is_single = true;
         sink
     }
@@ -117,17 +111,8 @@ impl<'a> StreamSink<'a> {
         self.compressed_from.is_some()
     }
 
-    /// Sends `order`, or to an older destination an empty header with `magic` on every stream.
-    fn announce(&mut self, order: &Order, magic: u32) -> Result<(), Failure> {
-        let mut header = PageHeader::new(0, 0);
-        header.magic.set(magic);
-        match self.is_ordered {
-            true => self.order(order, &[], &mut PageTotals::default()),
-            false => self
-                .streams
-                .run(move |stream| stream.tell(&header))
-                .map(drop),
-        }
+    fn announce(&mut self, order: &Order) -> Result<(), Failure> {
+        self.order(order, &[], &mut PageTotals::default())
     }
 }
 
@@ -152,13 +137,11 @@ impl PageSink for StreamSink<'_> {
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
         let pid = process.pid;
-        let (ranges, begin, is_ordered) = (pages.clone(), Instant::now(), self.is_ordered);
-        if is_ordered {
-            self.order(&Order::Pages(pid), &[], totals)?;
-        }
+        let (ranges, begin) = (pages.clone(), Instant::now());
+        self.order(&Order::Pages(pid), &[], totals)?;
         let sent = self
             .streams
-            .run(move |stream| stream.send_batch((session, pid), &ranges, is_ordered))?;
+            .run(move |stream| stream.send_batch((session, pid), &ranges))?;
         totals.add(sent);
         let rate = self.probes.after(sent.bytes, begin.elapsed());
         if let Some(rate) = rate.filter(|_| self.compressed_from.is_none()) {
@@ -173,7 +156,7 @@ impl PageSink for StreamSink<'_> {
 
     fn compress(&mut self, totals: &PageTotals) -> Result<(), Failure> {
         self.compressed_from = Some(totals.bytes);
-        self.announce(&Order::Compress, PACKED_MAGIC)?;
+        self.announce(&Order::Compress)?;
         self.streams.run(Stream::compress).map(drop)
     }
 
@@ -182,7 +165,7 @@ impl PageSink for StreamSink<'_> {
     }
 
     fn finish(&mut self, totals: &mut PageTotals) -> Result<(), Failure> {
-        self.announce(&Order::End, PAGE_MAGIC)?;
+        self.announce(&Order::End)?;
         let packed = self.streams.run(Stream::end_compression)?.bytes;
         if let Some(before) = self.compressed_from {
             let plain = totals.bytes - before;

@@ -105,7 +105,7 @@ impl HostSource {
             (Some(_), _) => self.run_rounds(
                 connection,
                 rounds,
-                &mut StreamSink::new(&mut streams, self.plan.is_ordered),
+                &mut StreamSink::new(&mut streams),
                 progress,
             ),
             (None, Some(store)) => self.run_rounds(connection, rounds, store, progress),
@@ -133,7 +133,7 @@ impl HostSource {
             .transpose()
             .map_err(lost)?;
         let (mut splits_all, mut is_preparing) = (self.saver.is_none(), false);
-        if let Some(replies) = replies.as_mut().filter(|_| self.plan.is_ordered) {
+        if let Some(replies) = &mut replies {
             let mut flags = [0; 2];
             replies.read_exact(&mut flags).map_err(lost)?;
             (state.stages, is_preparing) = (flags[0] & STAGES != 0, flags[0] & PREPARES != 0);

@@ -45,12 +45,15 @@ impl HostSource {
         plan: &Plan,
         survey: &Survey,
     ) -> Result<Self, Failure> {
-        let (target, is_leaving) = (&plan.target, plan.goal != Goal::Checkpoint { stops: false });
+        let (target, is_leaving) = (
+            &plan.request.target,
+            plan.goal != Goal::Checkpoint { stops: false },
+        );
         let known = own_tree(&survey.records)?;
         let job = machine.job(Some(migration), &known, |index| {
             Some(known.processes.get(index)?.host_pid())
         });
-        let mut departure = Departure::new(plan.streams_log);
+        let mut departure = Departure::new(!plan.is_checkpoint() && survey.streams_log());
         for runtime in RUNTIMES {
             runtime.depart(&job, is_leaving, &mut departure)?;
         }

@@ -52,7 +52,6 @@ struct Selector<'a> {
     kernel: Option<Box<dyn Kernel>>,
     pids: &'a [u32],
     plan: &'a Plan,
-    discovery: Option<&'a Discovery>,
     /// The addresses that move, if finding the ties has needed them and they still hold.
     addresses: Option<Vec<MovedAddress>>,
     /// The refusal, if the parent would take the move for an exit.
@@ -64,6 +63,7 @@ struct Selector<'a> {
 impl Selector<'_> {
     fn copies_files(&self) -> bool {
         self.plan
+            .request
             .copies
             .is_some_and(|mode| mode != CopyMode::Memory)
     }
@@ -92,11 +92,10 @@ impl Selection for Selector<'_> {
             }
             lifted => lifted.map_err(&failed)?,
         };
-        self.parent_waits = (self.plan.options.protects_parent()
-            && ties::capture::misleads_parent(tree))
-        .then(|| ties::capture::parent_waits(tree, self.plan.options.without_deputy));
+        self.parent_waits = (self.plan.protects_parent() && ties::capture::misleads_parent(tree))
+            .then(|| ties::capture::parent_waits(tree, self.plan.request.is_by_ssh()));
         let _user = assume_user(tree)?;
-        self.found = homefs::select::select(tree, self.copies_files(), &self.plan.options)
+        self.found = homefs::select::select(tree, self.copies_files(), &self.plan.survey_options())
             .map_err(&failed)?;
         // Inspecting its files would wait for the home node, or take them for this host's.
         Ok(tree.homefs.client.is_none() || !self.found.iter().any(Found::refuses))
@@ -104,16 +103,17 @@ impl Selection for Selector<'_> {
 
     fn in_view(&mut self, tree: &mut Tree) -> Result<(), Failure> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
-        self.found.extend(trees::service_data::select(
-            tree,
-            self.discovery.map(|discovery| &discovery.workload),
-            copies_files,
-            &self.plan.options,
-        ));
+        let mut options = self.plan.survey_options();
+        // They are among the data that is replicated.
+        if data::root_workload(tree).is_some() {
+            options.copy_dirs.clear();
+        }
+        self.found
+            .extend(trees::select::select(tree, copies_files, &options));
         self.found.extend(homefs::select::lost_directories(
             tree,
             copies_files,
-            &self.plan.options,
+            &options,
         ));
         Ok(())
     }
@@ -133,12 +133,10 @@ impl HostMachine {
     ) -> Result<Survey, Failure> {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
-        let (mut copies, options) = (plan.copies, &plan.options);
+        let (mut copies, options) = (plan.request.copies, &plan.survey_options());
         let mut leaving = None;
-        let replicated = discovery.filter(|_| plan.replicates);
         // The client of its container ends here, and another attaches there.
-        let has_launcher =
-            replicated.is_some_and(|discovery| discovery.workload.launcher.is_some());
+        let has_launcher = discovery.is_some_and(|discovery| discovery.workload.launcher.is_some());
         let mut parted = None;
         let mut causes = NamespaceCauses::default();
         let mut selector = Selector {
@@ -146,7 +144,6 @@ impl HostMachine {
             kernel: None,
             pids,
             plan,
-            discovery,
             addresses: None,
             parent_waits: None,
             found: Vec::new(),
@@ -158,7 +155,7 @@ impl HostMachine {
             let mut container = find_supervisors(&mut tree, pids)?;
             data::set_workload(
                 &mut tree,
-                replicated.map(|discovery| discovery.workload.clone()),
+                discovery.map(|discovery| discovery.workload.clone()),
             );
             activation::discount(&mut tree);
             // It was starting or reloading when its data was looked for.
@@ -182,7 +179,7 @@ impl HostMachine {
                     .odd
                     .as_ref()
                     .map(|odd| format!("{} ({odd})", own.image.name));
-                own.image.is_follower = options.is_follower;
+                own.image.is_follower = plan.is_follower;
                 // A pod's clients cannot stay attached.
                 let is_severed = options.home == HomeMode::Sever && own.image.pod.is_some();
                 own.image.is_attached &= options.home != HomeMode::Never && !is_severed;
@@ -219,9 +216,9 @@ impl HostMachine {
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
-            let may_offer = may_offer || !tree.copied.roots.is_empty() || replicated.is_some();
+            let may_offer = may_offer || !tree.copied.roots.is_empty() || discovery.is_some();
             copies = copies.or(may_offer.then_some(mode));
-            let find = || inet::capture::migrating_addresses(&tree, &plan.addresses);
+            let find = || inet::capture::migrating_addresses(&tree, &plan.request.addresses);
             tree.addresses = selector
                 .addresses
                 .map_or_else(find, Ok)
@@ -244,19 +241,15 @@ impl HostMachine {
             selector.found.extend(supervisor::obstacles(
                 &container.image,
                 pid,
-                options.protects_parent(),
+                plan.protects_parent(),
             )?);
         }
         let mut obstacles = self.judge(&records, false)?;
         causes.explain(&mut obstacles);
         obstacles.extend(selector.found.iter().map(Found::report));
         let of_data = discovery.iter().flat_map(|discovery| &discovery.found);
-        obstacles.extend(
-            of_data
-                .filter(|found| plan.replicates || found.refuses())
-                .map(Found::report),
-        );
-        if let Some(discovery) = replicated {
+        obstacles.extend(of_data.map(Found::report));
+        if let Some(discovery) = discovery {
             triggers::admit(&discovery.workload, &mut obstacles);
         }
         // What is refused may be described in part. The destination would take such records for a protocol error.
@@ -286,15 +279,15 @@ impl HostMachine {
 
 /// Takes the ties out of a survey. Returns the addresses that move, if it had to find them and they still hold.
 fn lift_ties(tree: &mut Tree, plan: &Plan) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
-    if !ties::capture::may_have_ties(tree, plan.options.home) {
+    if !ties::capture::may_have_ties(tree, plan.home()) {
         return Ok(None);
     }
     let has_addresses = ties::capture::may_relay_connections(tree);
     if has_addresses {
-        tree.addresses = inet::capture::migrating_addresses(tree, &plan.addresses)?;
+        tree.addresses = inet::capture::migrating_addresses(tree, &plan.request.addresses)?;
     }
     let sockets = tree.inet_sockets.len();
-    ties::capture::lift_running(tree, plan.options.home)?;
+    ties::capture::lift_running(tree, plan.home())?;
     let addresses = std::mem::take(&mut tree.addresses);
     Ok((has_addresses && tree.inet_sockets.len() == sockets).then_some(addresses))
 }

@@ -25,7 +25,6 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_relay::program;
-use pmig_runtime::container::layer::leave_to_manifest;
 use pmig_runtime::lifecycle::data::archive_root;
 use pmig_runtime::lifecycle::exec;
 use pmig_state::admission::detached_helpers;
@@ -45,7 +44,7 @@ const FROZEN_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 impl HostMachine {
     /// Surveys the target, retrying until the result is stable.
     pub(crate) fn survey_until_stable(&self, plan: &Plan) -> Result<Survey, Failure> {
-        let (target, options) = (&plan.target, &plan.options);
+        let target = &plan.request.target;
         let (mut last, mut helpers) = (members(target)?, Vec::new());
         if let Some(first) = last.first() {
             exec::wait(*first).map_err(pmig_proto::system_error("the container"))?;
@@ -61,18 +60,15 @@ impl HostMachine {
                 ..Survey::default()
             });
         }
-        let mut discovery = match options.is_checkpoint {
+        let mut discovery = match plan.is_checkpoint() {
             true => None,
             false => self.discover(plan)?,
         };
-        if let Some(discovery) = discovery.as_mut().filter(|_| plan.has_maintenance) {
+        if let Some(discovery) = discovery.as_mut() {
             discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
         }
         if let Some(discovery) = discovery.as_mut().filter(|_| plan.archives_root) {
             archive_root(&mut discovery.workload, &mut discovery.found);
-        }
-        if let Some(discovery) = discovery.as_mut().filter(|_| !plan.replicates_layers) {
-            leave_to_manifest(&mut discovery.workload, &mut discovery.found);
         }
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
@@ -127,7 +123,7 @@ impl HostMachine {
                 .iter()
                 .any(|found| found.obstacle == &obstacle::source::DESCRIPTION_SHARED);
             if let (Target::Process(_), Some(Ok(tree))) = (target, &tree) {
-                if plan.options.is_checkpoint && shares_position && helpers.is_empty() {
+                if plan.is_checkpoint() && shares_position && helpers.is_empty() {
                     helpers =
                         detached_helpers::find(tree).map_err(failure(FailureCode::SystemError))?;
                     if !helpers.is_empty() {
@@ -214,7 +210,7 @@ impl HostMachine {
                 survey.obstacles.extend(helpers.iter().map(included));
                 let resident = pids.iter().map(|pid| process_tree::resident_bytes(*pid));
                 survey.memory_bytes = resident.fold(0, u64::saturating_add);
-                if !options.is_checkpoint {
+                if !plan.is_checkpoint() {
                     describe_binds(&mut survey)?;
                 }
                 return Ok(survey);

@@ -27,12 +27,14 @@ pub(super) fn overrides_of(config: &Config, plan: &Plan, name: &str) -> Override
     // A flag overrules the setting.
     overrides
         .added
-        .retain(|path| !plan.left_dirs.contains(path));
+        .retain(|path| !plan.request.left_dirs.contains(path));
     overrides
         .excluded
-        .retain(|path| !plan.options.copy_dirs.contains(path));
-    overrides.added.extend_from_slice(&plan.options.copy_dirs);
-    overrides.excluded.extend_from_slice(&plan.left_dirs);
+        .retain(|path| !plan.request.copy_dirs.contains(path));
+    overrides.added.extend_from_slice(&plan.request.copy_dirs);
+    overrides
+        .excluded
+        .extend_from_slice(&plan.request.left_dirs);
     overrides
 }
 
@@ -58,7 +60,7 @@ fn inherit(overrides: &mut Overrides, drained: Workload) {
 impl HostMachine {
     /// Returns the service or container that root has named, with its data. That walks directories, so the processes must be running.
     pub(crate) fn discover(&self, plan: &Plan) -> Result<Option<Discovery>, Failure> {
-        match plan.grouped() {
+        match &plan.member {
             Some(member) => Ok(member.discovery.clone()),
             None => self.discover_with(plan, |overrides| overrides),
         }
@@ -96,7 +98,7 @@ impl HostMachine {
         if plan.user.is_some() {
             return Ok(None);
         }
-        let (pids, mut supervised) = (members(&plan.target)?, Supervised::default());
+        let (pids, mut supervised) = (members(&plan.request.target)?, Supervised::default());
         for runtime in RUNTIMES {
             runtime.survey(&pids, &mut supervised)?;
         }
@@ -111,18 +113,17 @@ impl HostMachine {
             }
             Ok::<_, Failure>(adjust(overrides))
         };
-        let moves_units = plan.has_maintenance && plan.replicates && !plan.options.is_checkpoint;
+        let is_migration = !plan.is_checkpoint();
         let mut container_unit = None;
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
-            (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
-                let has_maintenance = plan.has_maintenance && !plan.options.is_checkpoint;
-                let candidates = lifecycle::data::candidates(container, pids[0], has_maintenance)
+            (Some(container), _) if container.image.odd.is_none() => {
+                let candidates = lifecycle::data::candidates(container, pids[0], is_migration)
                     .map_err(&failed)?;
                 let Some((mut items, notes)) = candidates else {
                     return Ok(None);
                 };
                 let name = lifecycle::data::workload_name(&container.image);
-                if moves_units && container.image.engine.user().is_none() {
+                if is_migration && container.image.engine.user().is_none() {
                     container_unit =
                         Some(ContainerUnit::of(container, &mut items).map_err(&failed)?);
                 }
@@ -134,7 +135,7 @@ impl HostMachine {
                 pmig_discovery::of_container(&name, &pids, items, &overrides).and_then(
                     |mut discovery| {
                         discovery.found.extend(notes);
-                        if has_maintenance {
+                        if is_migration {
                             discovery.workload.networks =
                                 lifecycle::data::networks(&container.image)?;
                         }
@@ -153,7 +154,7 @@ impl HostMachine {
         }
         if let Some(workloads) = self
             .state_directory()
-            .filter(|_| plan.replicates && !plan.options.is_checkpoint)
+            .filter(|_| is_migration)
             .map(Workloads::new)
         {
             workloads
@@ -170,12 +171,14 @@ impl HostMachine {
                     .map_err(&failed)?,
             );
         }
-        if moves_units {
+        if is_migration {
             triggers::describe(&mut discovery.workload, &pids).map_err(&failed)?;
         }
         let image = supervised.container.as_ref().map(|own| &own.image);
         // A user's engine may ask nothing of the destination's root.
-        if moves_units && geteuid().is_root() && image.is_none_or(|own| own.engine.user().is_none())
+        if is_migration
+            && geteuid().is_root()
+            && image.is_none_or(|own| own.engine.user().is_none())
         {
             let published = image.map_or(&[][..], |own| &own.ports);
             self.inhabitants()

@@ -6,7 +6,6 @@ use crate::migrate::data::error_of;
 use crate::migrate::data::replication_failure;
 use crate::migrate::data::thread_ended;
 use crate::migrate::data::workloads;
-use crate::peer;
 use pmig_host::found::Found;
 use pmig_host::workload::Workload;
 use pmig_net::cancel::Cancel;
@@ -14,9 +13,11 @@ use pmig_net::link::Link;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
 use pmig_proto::Body;
+use pmig_proto::DataPlaced;
+use pmig_proto::DataStaged;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
-use pmig_proto::Wanted;
+use pmig_proto::PlaceData;
 use pmig_replica::Error;
 use pmig_replica::Receiver;
 use pmig_switchover::ArrivalGuard;
@@ -61,13 +62,10 @@ impl DataArrival {
             .insert(guard.map_err(&failed)?)
             .directories()
             .map_err(&failed)?;
-        let wanted = Vec::from_iter(
-            directories
-                .iter()
-                .map(|directory| u8::from(directory.is_some())),
-        );
-        peer::send_wanted(link, &wanted)?;
-        if wanted.contains(&1) {
+        link.send(&DataStaged(
+            directories.iter().map(Option::is_some).collect(),
+        ))?;
+        if directories.iter().any(Option::is_some) {
             let directories = directories.into_iter().flatten().collect();
             self.thread = Some(ReceiverThread::start(accept()?, directories, cancel)?);
         }
@@ -87,12 +85,11 @@ impl DataArrival {
             false => agent.options.step_limit,
         };
         let frame = link.receive_frame(limit)?;
-        if !self.is_in_group || frame.kind != Wanted::KIND {
+        if !self.is_in_group || frame.kind != PlaceData::KIND {
             return Ok(frame.parse()?);
         }
-        link.receive_records(frame.parse::<Wanted>()?.length, 0, agent.options.step_limit)?;
         place(self)?;
-        peer::send_wanted(link, &[])?;
+        link.send(&DataPlaced)?;
         link.receive(limit)
     }
 

@@ -2,9 +2,7 @@
 //! The source's side.
 
 use crate::agent::Agent;
-use crate::commit::switchover;
 use crate::commit::visits;
-use crate::host::common::own_tree;
 use crate::migrate::data::error_of;
 use crate::migrate::data::rounds::Order;
 use crate::migrate::data::rounds::Rounds;
@@ -20,12 +18,15 @@ use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
+use pmig_proto::DataPlaced;
+use pmig_proto::DataStaged;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::PlaceData;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
-use pmig_proto::Wanted;
+use pmig_proto::StageData;
 use pmig_replica::Round;
 use pmig_runtime::lifecycle::ownership::LeavingContainer;
 use pmig_state::resources::container::codec;
@@ -61,30 +62,20 @@ impl DataDeparture {
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
         let mut departure = Self::default();
-        let node = link.node().unwrap_or_else(|| plan.host.clone());
+        let node = link.node().unwrap_or_else(|| plan.request.host.clone());
         let Some(mut workload) = workload_of(survey)? else {
-            if !plan.replicates && plan.user.is_none() && agent.machine.state_directory().is_some()
-            {
-                departure.guard =
-                    switchover::suspend(agent, migration, &own_tree(&survey.records)?, &node)?;
-            }
             return Ok(departure);
         };
-        peer::send_wanted(link, &[])?;
+        link.send(&StageData)?;
         // The destination may first duplicate its earlier copy. Its heartbeats still count.
-        let length = link.receive::<Wanted>(Duration::MAX)?.length;
-        let wanted = link.receive_records(
-            length,
-            workload.items.len() as u64,
-            agent.options.step_limit,
-        )?;
+        let DataStaged(wanted) = link.receive(Duration::MAX)?;
         for (index, item) in std::mem::take(&mut workload.items).into_iter().enumerate() {
             match wanted.get(index) {
-                Some(0) if item.carrier.is_some() => workload.items.push(item),
-                Some(1) if item.doubt.is_none() && item.carrier.is_none() => {
+                Some(false) if item.carrier.is_some() => workload.items.push(item),
+                Some(true) if item.doubt.is_none() && item.carrier.is_none() => {
                     workload.items.push(item)
                 }
-                Some(0) if item.digest.is_some() => departure.shared.push(item),
+                Some(false) if item.digest.is_some() => departure.shared.push(item),
                 _ => {
                     let text = format!(
                         "the destination's answer for {} is invalid",
@@ -112,14 +103,14 @@ impl DataDeparture {
         departure.guard = Some(guard.map_err(error_of(&workload.name))?);
         workload.items.retain(|item| item.carrier.is_none());
         if !workload.items.is_empty() {
-            let sharing = plan.grouped().filter(|member| member.shares_data);
+            let sharing = plan.member.as_ref().filter(|member| member.shares_data);
             let writers = sharing.map_or_else(
-                || vec![plan.target.clone()],
+                || vec![plan.request.target.clone()],
                 |member| member.targets.clone(),
             );
             let connection = peer::connect_for(agent, address, Purpose::Copies(migration), cancel)?;
             let rounds = Rounds::start(connection, (&workload.items, ids), writers, cancel)?;
-            rounds.control.set_limit(plan.bandwidth);
+            rounds.control.set_limit(plan.request.bandwidth);
             departure.rounds = Some(rounds);
         }
         // Now, they precede the lines that it will write at home. The end of the visit sends the rest, and retries a failure.
@@ -154,8 +145,8 @@ impl DataDeparture {
     /// Waits until the destination has put what was sent at its paths. Only a member of a group may ask for that.
     pub(crate) fn place(&self, agent: &Agent, link: &Link) -> Result<(), Failure> {
         if self.guard.is_some() {
-            peer::send_wanted(link, &[])?;
-            peer::receive_wanted(agent, link)?;
+            link.send(&PlaceData)?;
+            link.receive::<DataPlaced>(agent.options.step_limit)?;
         }
         Ok(())
     }

@@ -3,14 +3,14 @@
 //!
 //! | phase | source | destination |
 //! |---|---|---|
-//! | `prepare`, first | asks with an empty `Wanted`; runs rounds until they stop getting shorter | stages the items, and answers with a byte for each: whether it takes it |
+//! | `prepare`, first | sends `StageData`; runs rounds until they stop getting shorter | stages the items, and answers which it takes |
 //! | `prepare`, then | sends `Prepare` | gives the replicas their paths, before it creates anything that mounts or opens them |
 //! | `precopy` | runs a round now and then, and one at the end | |
 //! | `transfer` | runs the last round | waits for it before it opens files |
 //! | `rebuild` | | has synced it before `Ready` |
 //! | `commit` | verifies that nothing has changed since, and fences the workload | |
 //!
-//! The members of a group have their data placed with another empty `Wanted`, which is answered in kind, and wait for each other: before
+//! The members of a group have their data placed with `PlaceData`, and wait for each other: before
 //! `Prepare`, and if they share data, before `Capture` too.
 
 pub(super) mod arrival;

@@ -23,19 +23,20 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::listed;
 use pmig_proto::Abort;
+use pmig_proto::Accounts;
 use pmig_proto::Failure;
 use pmig_proto::Frame;
 use pmig_proto::Hello;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Offer;
+use pmig_state::resources::accounts::table;
 use std::time::Duration;
 
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
-use pmig_state::earlier_peer;
 use pmig_state::resources::container;
 use pmig_state::resources::homefs;
 use pmig_wire::message::MessageKind;
@@ -58,10 +59,10 @@ pub(crate) fn inspect(
     let look = || {
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
         let policy = agent.options.config.read()?.peer(&peer);
-        let (_, survey) = receive_offer(agent, &link, &policy)?;
+        let (_, survey) = receive_offer(&link, &policy)?;
         policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
-        obstacles.extend(judge(agent, &policy, &survey, &source, hello)?.1);
+        obstacles.extend(judge(agent, &policy, &survey, &source)?.1);
         link.send(&Obstacles(listed(obstacles)))
     };
     let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
@@ -79,7 +80,6 @@ fn judge(
     policy: &PeerPolicy,
     survey: &Survey,
     source: &PeerAddress,
-    hello: &Hello,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
     let (allowance, mut all) = Allowance::choose(policy, survey, Some(&source.host))?;
     let is_allowed = !all.iter().any(ObstacleReport::refuses);
@@ -114,41 +114,52 @@ fn judge(
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(unreachable.flatten());
     }
-    all.extend(earlier_peer::obstacles(
-        &hello.agent,
-        Role::Destination,
-        &survey.records,
-    ));
     Ok((allowance, all))
 }
 
-/// Returns how long the source may take for a survey, in which it walks all data. A restricted peer has none.
-fn survey_limit(agent: &Agent, policy: &PeerPolicy) -> Duration {
-    match policy::ensure_permitted(policy).is_ok() && policy.users.is_none() {
-        true => agent.options.step_limit.max(STEP_LIMIT),
+/// Returns whether the peer may act as root here.
+fn is_unrestricted(policy: &PeerPolicy) -> bool {
+    policy::ensure_permitted(policy).is_ok() && policy.users.is_none()
+}
+
+/// Returns how long the source may take for a survey. That of root walks all data, while its heartbeats still count.
+fn survey_limit(policy: &PeerPolicy) -> Duration {
+    match is_unrestricted(policy) {
+        true => Duration::MAX,
         false => STEP_LIMIT,
     }
 }
 
-/// Answers time requests until an offer arrives, then receives its records.
-fn receive_offer(
-    agent: &Agent,
+/// Receives the first offer and its records.
+fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
+    take_offer(
+        link,
+        &receive_after_queries(link, policy, survey_limit(policy))?,
+        policy,
+    )
+}
+
+/// Answers requests for the time and the accounts, and returns the first other message.
+fn receive_after_queries(
     link: &Link,
     policy: &PeerPolicy,
-) -> Result<(Offer, Survey), Failure> {
+    limit: Duration,
+) -> Result<Frame, Failure> {
     let begin = Instant::now();
     loop {
-        let limit = survey_limit(agent, policy)
-            .checked_sub(begin.elapsed())
-            .unwrap_or_default();
-        let frame = link.receive_frame(limit)?;
-        if frame.kind == MessageKind::TimeRequest {
-            frame.parse::<TimeRequest>()?;
-            link.send(&TimeReply {
-                realtime_ns: realtime_ns(),
-            })?;
-        } else {
-            return take_offer(link, &frame, policy);
+        let frame = link.receive_frame(limit.saturating_sub(begin.elapsed()))?;
+        match frame.kind {
+            MessageKind::TimeRequest => {
+                frame.parse::<TimeRequest>()?;
+                link.send(&TimeReply {
+                    realtime_ns: realtime_ns(),
+                })?;
+            }
+            MessageKind::AccountsRequest if is_unrestricted(policy) => link.send(&Accounts(
+                table::encode().map_err(pmig_proto::system_error("the accounts"))?,
+            ))?,
+            MessageKind::AccountsRequest => link.send(&Accounts(None))?,
+            _ => return Ok(frame),
         }
     }
 }
@@ -173,7 +184,7 @@ impl DestinationRun<'_> {
     pub(super) fn negotiate(&mut self) -> Result<Survey, Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Negotiate, |_| {
-            let (offer, survey) = receive_offer(agent, link, self.policy)?;
+            let (offer, survey) = receive_offer(link, self.policy)?;
             let registry = &agent.registry;
             registry.wait_for_rollback(Role::Destination, offer.pid);
             registry.set_pid(migration, Role::Destination, offer.pid);
@@ -191,7 +202,7 @@ impl DestinationRun<'_> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
-            let (allowance, found) = judge(agent, policy, &survey, &self.peer, self.hello)?;
+            let (allowance, found) = judge(agent, policy, &survey, &self.peer)?;
             obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);
@@ -206,9 +217,9 @@ impl DestinationRun<'_> {
                     agent.options.step_limit.saturating_mul(members as u32)
                 }
                 Some(_) => agent.options.step_limit,
-                None => survey_limit(agent, policy),
+                None => survey_limit(policy),
             };
-            let frame = link.receive_frame(limit)?;
+            let frame = receive_after_queries(link, policy, limit)?;
             match frame.kind {
                 MessageKind::Abort => return Ok(None),
                 MessageKind::Offer => (_, survey) = take_offer(link, &frame, policy)?,

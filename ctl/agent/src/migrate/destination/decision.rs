@@ -7,7 +7,6 @@ use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Destination;
 use crate::migrate::destination::DestinationRun;
-use crate::peer;
 use crate::shared::doubt;
 use crate::shared::doubt::Doubt;
 use pmig_core::commit::State;
@@ -22,10 +21,9 @@ use pmig_proto::Ready;
 use pmig_proto::Released;
 use pmig_proto::Role;
 use pmig_proto::Running;
+use pmig_proto::Settled;
 use pmig_proto::Supplied;
-use pmig_proto::SuppliedAfter;
 use pmig_proto::Target;
-use pmig_state::earlier_peer;
 use pmig_wire::message::MessageKind;
 use std::cell::OnceCell;
 use std::thread;
@@ -76,7 +74,7 @@ impl DestinationRun<'_> {
                         self.data.verify()?;
                         let parked = held.take().ok_or_else(unbuilt)?.commit()?;
                         self.data.keep();
-                        Ok((parked, rebuilt.encode()))
+                        Ok((parked, rebuilt))
                     });
                 (built, writer.join())
             });
@@ -157,11 +155,8 @@ impl DestinationRun<'_> {
             *told.get_or_init(|| link.send(&running).is_ok())
         };
         // Ties and forwarded clients wait for the source's kill, which must not wait for syncs, systemd or an engine.
-        let confirms = earlier_peer::confirms_arrival(&self.hello.agent);
         let runs = |thawed_at_ns| {
-            if confirms {
-                tell(thawed_at_ns, false);
-            }
+            tell(thawed_at_ns, false);
         };
         let outcome = self.phases.run(Phase::Thaw, |_| {
             doubt.run_within(agent, DECISION_LIMIT, &runs)
@@ -178,10 +173,7 @@ impl DestinationRun<'_> {
             agent.postcopy_table.wait(agent, migration)?;
             if let Some(transfer) = transfer {
                 let page_wait_us = transfer.page_wait().as_micros() as u64;
-                hears = match peer::stages_memory(&self.hello.facts) {
-                    true => link.send(&SuppliedAfter { page_wait_us }).is_ok(),
-                    false => link.send(&Supplied).is_ok(),
-                };
+                hears = link.send(&Supplied { page_wait_us }).is_ok();
             }
             Ok(())
         })?;
@@ -195,9 +187,9 @@ impl DestinationRun<'_> {
             vec![name],
             None,
         );
-        if hears && confirms {
+        if hears {
             // The source reports it if this is lost.
-            let _ = link.send(&Released);
+            let _ = link.send(&Settled);
         }
         self.phases.run(Phase::Release, |_| {
             if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {

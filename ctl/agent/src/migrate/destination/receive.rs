@@ -27,17 +27,18 @@ use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Frame;
+use pmig_proto::HeadStart;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
 use pmig_proto::Prepare;
 use pmig_proto::Prepared;
 use pmig_proto::Role;
+use pmig_proto::StageData;
 use pmig_proto::Wanted;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::container::transfer::Stream;
 use pmig_runtime::lifecycle::data::relocate;
 use pmig_state::compat::facts::HostFacts;
-use pmig_state::earlier_peer;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
@@ -91,7 +92,7 @@ impl DestinationRun<'_> {
         self.phases.run(Phase::Prepare, |_| {
             let prepare: Prepare = match data::workload_of(survey)? {
                 Some(mut workload) => {
-                    link.receive_records(first.parse::<Wanted>()?.length, 0, STEP_LIMIT)?;
+                    first.parse::<StageData>()?;
                     if let Some(image) = codec::among(&survey.records) {
                         relocate(&image, &mut workload)
                             .map_err(pmig_proto::system_error("the container's data"))?;
@@ -131,26 +132,26 @@ impl DestinationRun<'_> {
                 source_cpu: HostFacts::from_bytes(&self.hello.facts)
                     .ok()
                     .map(|facts| facts.cpu),
-                precopy_bytes: prepare.ahead,
-                is_ordered: prepare.ahead != 0 && peer::stages_memory(&self.hello.facts),
-                expects_postcopy: prepare.later && prepare.store.is_none(),
-                may_defer: prepare.later || prepare.store.is_some(),
+                precopy_bytes: prepare.precopy_bytes,
+                expects_postcopy: prepare.expects_postcopy && prepare.store.is_none(),
+                may_defer: prepare.expects_postcopy || prepare.store.is_some(),
                 ..ArrivalPlan::new(migration, &survey.records, allowance)
             };
-            let has_stream = self.lacks_image
-                || container_image::streams_log(&self.hello.agent, &survey.records);
-            if plan.is_ordered && earlier_peer::has_head_start(&self.hello.agent) {
+            let has_stream = self.lacks_image || survey.streams_log();
+            if plan.precopy_bytes != 0 {
                 // An image keeps the link busy, and ssh has buffers of its own.
                 let is_wanted = !has_stream
                     && self.hello.port != 0
                     && agent.machine.allows_head_start(&plan, &self.identity)?;
-                let spool = is_wanted.then(|| Spool::reserve(prepare.ahead)).flatten();
-                let length = spool.as_ref().map_or(0, Spool::bytes);
+                let spool = is_wanted
+                    .then(|| Spool::reserve(prepare.precopy_bytes))
+                    .flatten();
+                let bytes = spool.as_ref().map_or(0, Spool::bytes);
                 plan.has_head_start = spool.is_some();
                 agent
                     .registry
                     .set_spool(migration, spool.map(|own| (own, prepare.streams)));
-                link.send(&Wanted { length })?;
+                link.send(&HeadStart { bytes })?;
             }
             let mut vessel = container_image::fetch(agent, link, has_stream, |stream| {
                 let parts = Parts {
@@ -175,7 +176,7 @@ impl DestinationRun<'_> {
             }
             if prepare.copies {
                 let wanted = vessel.wanted()?;
-                peer::send_wanted(link, &wanted)?;
+                peer::send_announced::<Wanted>(link, &wanted)?;
                 if !wanted.is_empty() {
                     let mut receive = || {
                         let pages = wait_for(&active.copies, cancel)?;
@@ -201,7 +202,7 @@ impl DestinationRun<'_> {
         let mut receive = || {
             let accept = || accept_streams(active, streams, cancel);
             let pages = self.pages.take().map_or_else(accept, Ok)?;
-            link.send(&vessel.precopy(&pages.all, prepared)?.encode())?;
+            link.send(&vessel.precopy(&pages.all, prepared)?)?;
             Ok(pages)
         };
         self.phases.run(Phase::Precopy, |_| {
@@ -251,7 +252,7 @@ impl DestinationRun<'_> {
                 false => vessel.build(captured, None)?,
             }
             if copies {
-                peer::send_wanted(link, &vessel.wanted()?)?;
+                peer::send_announced::<Wanted>(link, &vessel.wanted()?)?;
             }
             agent
                 .registry

@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::migrate::container_image;
 use crate::migrate::private_copies;
+use crate::migrate::source::Admitted;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::options::for_size;
@@ -25,21 +26,15 @@ use pmig_net::transport::Connection;
 use pmig_proto::listed;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Hello;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
-use pmig_proto::Side;
-use pmig_state::earlier_peer;
 use pmig_state::files::digests;
 use std::net::IpAddr;
 use std::net::TcpStream;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
 
-/// How old a connection that was opened during the survey may be.
-const EARLY_LIMIT: Duration = Duration::from_secs(2);
 /// The obstacles of processes that are never migrated.
 const PROTECTED: [&str; 4] = [
     selection::KERNEL_THREAD.code,
@@ -49,133 +44,109 @@ const PROTECTED: [&str; 4] = [
 ];
 
 impl SourceRun<'_> {
-    /// Surveys the processes, connects to the destination and measures the clock offset.
-    pub(super) fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
-        let (agent, cancel) = (self.agent, self.cancel);
-        let (migration, address) = (self.migration, self.address.clone());
-        let (plan, first) = (&mut self.plan, &mut self.pid);
+    /// Greets the destination and measures the clock offset. Returns it, and the plan for it.
+    pub(super) fn negotiate(&mut self, plan: &Plan) -> Result<(Peer, Plan), Failure> {
+        let (agent, cancel, address) = (self.agent, self.cancel, &self.address);
         self.phases.run(Phase::Negotiate, |phases| {
-            let connect = || agent.transport.connect(&address, peer::CONNECT_LIMIT);
-            let begin = Instant::now();
-            let (survey, early) = thread::scope(|scope| {
-                // The survey of a program that has not run yet is short, and hardly ever a refusal.
-                let early = plan
-                    .job
-                    .is_new
-                    .then(|| thread::Builder::new().spawn_scoped(scope, connect));
-                let survey = self.group.survey(|| survey_target(agent, plan));
-                (survey, early.and_then(|thread| thread.ok()?.join().ok()))
-            });
-            let mut survey = survey?;
-            while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
-                survey = survey_target(agent, plan)?;
-            }
-            *first = survey.pid;
-            agent.registry.set_pid(migration, Role::Source, survey.pid);
-            let mut own = survey.obstacles.clone();
-            if own
-                .iter()
-                .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()))
-            {
-                return Err(refusal(own));
-            }
-            // The destination could not parse these records either.
-            if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
-                return Err(refusal(own));
-            }
-            let facts = plan
-                .job
-                .add_to(survey.request_accounts(agent.machine.facts()?)?);
-            // The destination does not wait long for the greeting.
-            let early = early.filter(|early| early.is_err() || begin.elapsed() < EARLY_LIMIT);
-            let mut connection = early.unwrap_or_else(connect)?;
-            phases.set_connection(connection.as_ref())?;
-            let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
-            if address.is_by_ssh() {
-                hello.port = 0;
-            }
-            let silence = agent.options.link.silence;
+            agent.machine.require(&plan.request.target)?;
             let lost = pmig_proto::system_error("the connection");
+            let hello = Hello {
+                facts: agent.machine.facts()?,
+                job: plan.job.encode().map_err(&lost)?,
+                port: if address.is_by_ssh() { 0 } else { agent.port() },
+                ..peer::hello(agent, Purpose::Migrate(self.migration))
+            };
+            let mut connection = agent.transport.connect(address, peer::CONNECT_LIMIT)?;
+            phases.set_connection(connection.as_ref())?;
             let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
-            let welcome = peer::greet(connection.as_mut(), &hello, silence)
+            let welcome = peer::greet(connection.as_mut(), &hello, agent.options.link.silence)
                 .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
             drop(guard);
             agent.transport.learn(&welcome.revoked);
             let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
-            let local = local_address(connection.as_ref());
+            let local_address = local_address(connection.as_ref());
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
-            if survey.narrow(plan, &address, &welcome.agent, &welcome.facts) {
-                survey = survey_target(agent, plan)?;
-                own.clone_from(&survey.obstacles);
-            }
-            plan.ensure_group_is_taken()?;
-            survey.ensure_flags_apply(plan)?;
-            if let Some(unknown) = survey.unknown_container(&welcome.facts) {
-                return Err(refusal([own, vec![unknown]].concat()));
-            }
-            own.extend(differences);
-            own.extend(local.and_then(|address| agent_address_obstacle(&own, address)));
-            let clock_offset_ns = peer::clock_offset_ns(&link)?;
-            Ok((
-                survey,
-                own,
-                Peer {
-                    link,
-                    welcome,
-                    clock_offset_ns,
-                },
-            ))
+            let plan = Plan {
+                destination: Some(address.clone()),
+                redirects_vdso: agent.machine.has_other_vdso(&welcome.facts)?,
+                ..plan.clone()
+            };
+            let peer = Peer {
+                clock_offset_ns: peer::clock_offset_ns(&link)?,
+                link,
+                welcome,
+                differences,
+                local_address,
+            };
+            Ok((peer, plan))
         })
     }
 
-    /// Collects the obstacles of both sides and fails on any refusal. Returns the notes and the last survey.
-    pub(super) fn admit(
-        &mut self,
-        Peer { link, welcome, .. }: &Peer,
-        mut survey: Survey,
-        mut own: Vec<ObstacleReport>,
-    ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
-        let (agent, plan) = (self.agent, &mut self.plan);
+    /// Surveys the processes, collects the obstacles of both sides, and fails on any refusal.
+    pub(super) fn admit(&mut self, peer: &Peer, mut plan: Plan) -> Result<Admitted, Failure> {
+        let (agent, link) = (self.agent, &peer.link);
         self.phases.run(Phase::Admit, |_| {
+            let mut survey = self.group.survey(|| survey_target(agent, &plan))?;
+            while agent
+                .postcopy_table
+                .finish(agent, survey.pid, self.cancel)?
+            {
+                survey = survey_target(agent, &plan)?;
+            }
+            agent
+                .registry
+                .set_pid(self.migration, Role::Source, survey.pid);
             let mut retries = Retries::of(Step::Offer);
             loop {
-                own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
-                own.extend(earlier_peer::of_cpu(&welcome.agent, &welcome.facts));
-                let earlier =
-                    earlier_peer::obstacles(&welcome.agent, Role::Source, &survey.records);
-                own.extend_from_slice(&earlier);
-                // It may not be able to parse the offer.
-                if earlier.iter().any(ObstacleReport::refuses) {
-                    return Err(refusal(own));
+                let mut ours = survey.obstacles.clone();
+                // The destination could not parse the records of an odd survey either.
+                let is_final = |obstacle: &ObstacleReport| {
+                    obstacle.refuses()
+                        && (survey.is_odd || PROTECTED.contains(&obstacle.code.as_str()))
+                };
+                if ours.iter().any(is_final) {
+                    return Err(refusal(ours));
                 }
-                self.renumbering = Renumbering::of(&survey, plan, &welcome.agent, &welcome.facts)?;
-                peer::send_offer(link, &*self.renumbering.offer(&survey)?)?;
+                plan.ensure_flags_apply(&survey)?;
+                ours.extend_from_slice(&peer.differences);
+                ours.extend(
+                    peer.local_address
+                        .and_then(|address| agent_address_obstacle(&ours, address)),
+                );
+                ours.extend(agent.machine.fit(&peer.welcome.facts, &survey.records)?);
+                let renumbering = Renumbering::of(&survey, &plan, link)?;
+                peer::send_offer(link, &*renumbering.offer(&survey)?)?;
                 // Its checks read up to a gigabyte for each item of data.
                 let limit = for_size(
                     agent.options.step_limit,
                     survey.memory_bytes,
                     &survey.records,
                 );
-                let theirs = link.receive::<Obstacles>(limit.max(peer::REPLY_LIMIT))?.0;
+                let Obstacles(theirs) = link.receive(limit.max(peer::REPLY_LIMIT))?;
                 if !plan.archives_root
                     && theirs
                         .iter()
                         .any(|note| note.code == destination::ROOT_ARCHIVED.code)
                 {
                     plan.archives_root = true;
-                    survey = survey_target(agent, plan)?;
-                    own.retain(|obstacle| obstacle.side == Side::Both);
-                    own.extend_from_slice(&survey.obstacles);
+                    survey = survey_target(agent, &plan)?;
                     continue;
                 }
-                self.has_private_copies = private_copies::are_needed(&theirs);
-                self.sends_image = container_image::is_needed(&theirs);
-                let mut all = both_sides(own, theirs);
-                self.renumbering.explain(&mut all);
-                remedies::spell_out(&mut all, plan, &survey.records);
-                risks::enforce_plan(&mut all, plan);
+                let has_private_copies = private_copies::are_needed(&theirs);
+                let sends_image = container_image::is_needed(&theirs);
+                let mut all = both_sides(ours, theirs);
+                renumbering.explain(&mut all);
+                remedies::spell_out(&mut all, &plan, &survey.records);
+                risks::enforce_plan(&mut all, &plan);
                 if !all.iter().any(ObstacleReport::refuses) {
-                    return Ok((listed(all), survey));
+                    return Ok(Admitted {
+                        plan,
+                        survey,
+                        notes: listed(all),
+                        renumbering,
+                        has_private_copies,
+                        sends_image,
+                    });
                 }
                 // All of them count, also those that a report has no room for.
                 let refused = Failure {
@@ -187,13 +158,11 @@ impl SourceRun<'_> {
                 }
                 retries.back_off();
                 digests::read_refused(&survey.records, &all);
-                let next = survey_target(agent, plan)?;
+                let next = survey_target(agent, &plan)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
                     return Err(refusal(all));
                 }
-                own = next.obstacles.clone();
-                own.extend(all.into_iter().filter(|of| of.side == Side::Both));
                 survey = next;
             }
         })

@@ -2,19 +2,17 @@
 //! The attempts at a request, each by a [`Group`] of one or more migrations.
 
 use crate::agent::Agent;
+use crate::api::migrate::Migrated;
 use crate::clock::microseconds;
 use crate::commit::resolution;
 use crate::host::common::first_pid;
 use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
 use crate::migrate::source::migrate_once;
-use crate::outcome::Migrated;
-use crate::outcome::IS_MOVABLE;
 use crate::plan::Plan;
 use crate::retry::Retries;
 use crate::retry::Step;
 use pmig_net::cancel::Cancel;
-use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
@@ -28,8 +26,7 @@ pub(crate) fn migrate(
     observer: Observer<'_>,
 ) -> Result<Migrated, Failure> {
     let begin = Instant::now();
-    let address = PeerAddress::parse(&plan.host, plan.port)
-        .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
+    let address = plan.request.address()?;
     if address.is_by_ssh() {
         resolution::answer_queries(agent, &address)?;
     }
@@ -74,25 +71,24 @@ fn members(agent: &Agent, plan: &Plan) -> Result<(Vec<Plan>, usize), Failure> {
     {
         return Ok((plans, named));
     }
-    let pids = agent.machine.group(&plan.target)?;
+    let pids = agent.machine.group(&plan.request.target)?;
     if pids.is_empty() {
         return Ok((vec![plan.clone()], 0));
     }
-    let first = first_pid(&plan.target)?;
+    let first = first_pid(&plan.request.target)?;
     let ended = || {
         Failure::new(
             FailureCode::NoSuchProcess,
-            format!("{} has ended", plan.target),
+            format!("{} has ended", plan.request.target),
         )
     };
     let named = pids
         .iter()
         .position(|pid| *pid == first)
         .ok_or_else(ended)?;
-    let member = |(index, pid)| {
-        let mut plan = plan.clone();
-        (plan.target, plan.options.is_follower) = (Target::Process(pid), index != 0);
-        plan
+    let member = |(index, pid)| Plan {
+        is_follower: index != 0,
+        ..plan.with_target(Target::Process(pid))
     };
     Ok((pids.into_iter().enumerate().map(member).collect(), named))
 }
@@ -111,10 +107,7 @@ fn labelled(plan: &Plan, mut outcome: Result<Migrated, Failure>) -> Result<Migra
             for note in &mut report.notes {
                 *note = format!("{name}: {note}");
             }
-            match report.dry_run {
-                true => report.notes.insert(0, format!("{name}{IS_MOVABLE}")),
-                false => members.push((name.clone(), report.destination_pid)),
-            }
+            members.push((name.clone(), report.destination_pid));
         }
         Err(failure) => {
             member.label(&mut failure.obstacles);

@@ -8,6 +8,7 @@ use crate::machine::Source;
 use crate::migrate::driver;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::roll_back;
+use crate::migrate::source::Decided;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::shared::doubt::Doubt;
@@ -24,9 +25,8 @@ use pmig_proto::Progress;
 use pmig_proto::Released;
 use pmig_proto::Role;
 use pmig_proto::Running;
+use pmig_proto::Settled;
 use pmig_proto::Supplied;
-use pmig_proto::SuppliedAfter;
-use pmig_state::earlier_peer;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::sync::lock;
 use std::time::Duration;
@@ -43,12 +43,8 @@ const STEP: Duration = Duration::from_millis(200);
 /// The post-copy page server, and the total bytes that it has to serve.
 type Served<'a> = Option<(&'a PageServer, u64)>;
 
-/// Waits, without a time limit, until post-copy is complete. Returns the page wait, unless the destination is too old.
-fn wait_for_postcopy(
-    link: &Link,
-    served: Served<'_>,
-    phases: &Phases<'_>,
-) -> Result<Option<u64>, Failure> {
+/// Waits, without a time limit, until post-copy is complete. Returns the page wait.
+fn wait_for_postcopy(link: &Link, served: Served<'_>, phases: &Phases<'_>) -> Result<u64, Failure> {
     let mut asked = Instant::now();
     loop {
         if let Some((server, total)) = served {
@@ -62,8 +58,7 @@ fn wait_for_postcopy(
             Err(failure)
                 if failure.code == FailureCode::Timeout
                     && asked.elapsed() < POSTCOPY_DONE_LIMIT => {}
-            Ok(frame) if frame.parse::<Supplied>().is_ok() => return Ok(None),
-            frame => return Ok(Some(frame?.parse::<SuppliedAfter>()?.page_wait_us)),
+            frame => return Ok(frame?.parse::<Supplied>()?.page_wait_us),
         }
     }
 }
@@ -81,27 +76,27 @@ fn report_unsettled(agent: &Agent, migration: MigrationId, entry: &Entry, cause:
 }
 
 impl SourceRun<'_> {
-    /// Commits and runs the remaining phases. Returns the time at which the process resumed on the destination, if
-    /// known.
-    pub(crate) fn decide(
+    /// Commits and runs the remaining phases.  `pid` is that of the first process.
+    pub(super) fn decide(
         &mut self,
         source: Box<dyn Source>,
         peer: &Peer,
+        pid: u32,
         served: Served<'_>,
-    ) -> Result<Option<i64>, Failure> {
+    ) -> Result<Decided, Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
-        let (entry, group) = (self.entry(peer), self.group);
+        let (entry, group) = (self.entry(peer, pid), self.group);
         let mut source = Some(source);
         let mut parked: Option<Box<dyn Parked>> = None;
         let mut decided = false;
         let committed = self.phases.run(Phase::Commit, |_| {
-            self.data.fence()?;
+            self.resources.data.fence()?;
             cancel.seal()?;
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
             driver::commit(source, &mut parked, || {
-                self.data.keep();
+                self.resources.data.keep();
                 group.record(&agent.journal, (migration, entry.clone()))
             })?;
             decided = true;
@@ -114,7 +109,7 @@ impl SourceRun<'_> {
             (Err(failure), ..) => Err(failure),
         };
         match result {
-            Ok(running) => Ok(Some(running.thawed_at_ns)),
+            Ok(decided) => Ok(decided),
             Err(failure) if agent.is_ended() => Err(failure.owned_by(Owner::Unknown)),
             Err(failure) => {
                 // The old connection is useless, and closing it tells the destination so.
@@ -131,22 +126,20 @@ impl SourceRun<'_> {
         entry: &Entry,
         peer: &Peer,
         served: Served<'_>,
-    ) -> Result<Running, Failure> {
+    ) -> Result<Decided, Failure> {
         let (agent, migration) = (self.agent, self.migration);
         let running = self.phases.run(Phase::Thaw, |_| {
             peer.link.send(&Commit)?;
             peer.link.receive_sealed::<Running>(RUNNING_LIMIT)
         })?;
-        self.page_wait_us =
+        let page_wait_us =
             self.phases
                 .run(Phase::Postcopy, |phases| match running.is_supplied {
                     true => wait_for_postcopy(&peer.link, served, phases),
-                    false => Ok(Some(0)),
+                    false => Ok(0),
                 })?;
         self.phases.run(Phase::Release, |_| {
-            if let Some(copy) = parked.as_mut() {
-                self.remains = copy.kill()?;
-            }
+            let remains = parked.as_mut().map_or(Ok(None), |copy| copy.kill())?;
             *parked = None;
             agent.journal.write(
                 migration,
@@ -157,12 +150,14 @@ impl SourceRun<'_> {
             )?;
             // If this is lost, the destination only keeps its journal entry for longer than necessary.
             let _ = peer.link.send(&Released);
-            if earlier_peer::confirms_arrival(&peer.welcome.agent) {
-                if let Err(failure) = peer.link.receive_sealed::<Released>(RUNNING_LIMIT) {
-                    report_unsettled(agent, migration, entry, &failure);
-                }
+            if let Err(failure) = peer.link.receive_sealed::<Settled>(RUNNING_LIMIT) {
+                report_unsettled(agent, migration, entry, &failure);
             }
-            Ok(running)
+            Ok(Decided {
+                thawed_at_ns: Some(running.thawed_at_ns),
+                page_wait_us,
+                remains,
+            })
         })
     }
 
@@ -174,7 +169,7 @@ impl SourceRun<'_> {
         entry: Entry,
         manual: bool,
         failure: Failure,
-    ) -> Result<Option<i64>, Failure> {
+    ) -> Result<Decided, Failure> {
         let agent = self.agent;
         let mut doubt = Doubt::new(
             self.migration,
@@ -186,10 +181,10 @@ impl SourceRun<'_> {
         doubt.last_error.clone_from(&failure.message);
         let doubt = agent.doubts.add(doubt);
         match agent.doubts.wait(&doubt, agent.options.doubt_wait) {
-            Some(Outcome::OnDestination) => {
-                self.remains = lock(&doubt).remains.take();
-                Ok(None)
-            }
+            Some(Outcome::OnDestination) => Ok(Decided {
+                remains: lock(&doubt).remains.take(),
+                ..Decided::default()
+            }),
             Some(Outcome::OnSource) => Err(failure.owned_by(Owner::SourceRunning)),
             None => {
                 let message = format!(
@@ -201,11 +196,11 @@ impl SourceRun<'_> {
         }
     }
 
-    fn entry(&self, peer: &Peer) -> Entry {
+    fn entry(&self, peer: &Peer, pid: u32) -> Entry {
         Entry {
             role: Role::Source,
             state: State::Committed,
-            pid: self.pid,
+            pid,
             peer: self.address.clone(),
             peer_journal: peer.welcome.journal,
         }

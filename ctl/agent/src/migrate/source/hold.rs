@@ -2,12 +2,13 @@
 //! The freeze of a migration: its checks, and the limit of the downtime.
 
 use crate::clock::realtime_ns;
-use crate::machine::Captured;
 use crate::machine::Source;
 use crate::migrate::driver::Freeze;
 use crate::migrate::driver::Held;
 use crate::migrate::source::admit::refusal;
 use crate::migrate::source::SourceRun;
+use crate::migrate::source::Tuning;
+use crate::plan::Plan;
 use crate::risks;
 use indicatif::HumanBytes;
 use pmig_core::phase::Phase;
@@ -56,15 +57,24 @@ fn until_decision(downtime: Duration) -> Duration {
 
 impl SourceRun<'_> {
     /// Fails if the downtime so far, and the wait for all pages that are left to post-copy, exceed the user's limit.
-    pub(crate) fn ensure_within_limit(
+    pub(super) fn ensure_within_limit(
         &self,
-        frozen_at: i64,
-        captured: &Captured,
+        plan: &Plan,
+        tuning: Tuning,
+        Held {
+            frozen_at,
+            captured,
+            ..
+        }: &Held<Option<Limit>>,
     ) -> Result<(), Failure> {
-        let Some(limit) = self.plan.max_downtime.filter(|_| captured.later_bytes != 0) else {
+        let Some(limit) = plan
+            .request
+            .max_downtime
+            .filter(|_| captured.later_bytes != 0)
+        else {
             return Ok(());
         };
-        let rate = self.rate.or_else(|| self.agent.options.history.rate());
+        let rate = tuning.rate.or_else(|| self.agent.options.history.rate());
         let wait = POST_COPY.page_wait(captured.later_bytes, rate);
         let frozen = u64::try_from(realtime_ns() - frozen_at).unwrap_or(0);
         if Duration::from_nanos(frozen) + wait <= until_decision(limit) {
@@ -78,36 +88,38 @@ impl SourceRun<'_> {
     }
 
     /// Returns how long the freeze may take.
-    pub(crate) fn freeze_deadline(&self) -> Duration {
+    pub(crate) fn freeze_deadline(&self, plan: &Plan) -> Duration {
         let usual = self.agent.options.freeze_deadline;
-        let wanted = self.plan.max_downtime.map(until_decision);
+        let wanted = plan.request.max_downtime.map(until_decision);
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
     /// Freezes and captures the processes, and checks them against the destination's `facts`.
-    pub(crate) fn hold(
+    pub(super) fn hold(
         &mut self,
         source: &mut dyn Source,
+        plan: &Plan,
+        tuning: Tuning,
         facts: &[u8],
     ) -> Result<Held<Option<Limit>>, Failure> {
-        let (machine, user) = (&self.agent.machine, self.plan.user.as_ref());
+        let (machine, user) = (&self.agent.machine, plan.user.as_ref());
         let judge = |records: &[u8]| {
             let mut obstacles = machine.admit(records)?;
             obstacles.extend(machine.fit(facts, records)?);
             if let Some(user) = user {
                 obstacles.extend(user.judge(records)?);
             }
-            risks::enforce_plan(&mut obstacles, &self.plan);
+            risks::enforce_plan(&mut obstacles, plan);
             match obstacles.iter().any(ObstacleReport::refuses) {
                 true => Err(refusal(obstacles)),
                 false => Ok(()),
             }
         };
-        let (cancel, downtime) = (self.cancel, self.plan.max_downtime);
+        let (cancel, downtime) = (self.cancel, plan.request.max_downtime);
         let freeze = Freeze {
-            deadline: self.freeze_deadline(),
+            deadline: self.freeze_deadline(plan),
             cancel,
-            leaves_behind: self.strategy.leaves_behind,
+            leaves_behind: tuning.strategy.leaves_behind,
             judge: &judge,
             group: self.group,
         };

@@ -13,7 +13,7 @@ mod request;
 mod transfer;
 
 use crate::agent::Agent;
-use crate::clock::realtime_ns;
+use crate::api::migrate::Migrated;
 use crate::host::common::first_pid;
 use crate::machine::Source;
 use crate::migrate::causes::reason_or;
@@ -24,8 +24,6 @@ use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::meter::Meter;
-use crate::outcome::Migrated;
-use crate::outcome::Rebuilt;
 use crate::peer;
 use crate::plan::Plan;
 use crate::renumbering::Renumbering;
@@ -43,10 +41,10 @@ use pmig_proto::Abort;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
+use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::Welcome;
@@ -55,6 +53,7 @@ use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
 use pmig_sys::kernel::PageTotals;
+use std::net::IpAddr;
 
 fn migrate_once(
     agent: &Agent,
@@ -72,7 +71,7 @@ fn migrate_once(
     })?;
     let migration = group.join(migration);
     // The survey reports a target that has no processes.
-    let pid = first_pid(&plan.target).unwrap_or(0);
+    let pid = first_pid(&plan.request.target).unwrap_or(0);
     agent.registry.wait_for_rollback(Role::Source, pid);
     let active = agent.registry.begin(
         migration,
@@ -81,79 +80,53 @@ fn migrate_once(
         address.to_string(),
         cancel.clone(),
     )?;
-    if plan.options.is_unattended {
+    if plan.is_unattended {
         active.give_way();
     }
-    let span = tracing::info_span!("migration", %migration, target = %plan.target, role = "source");
+    let span = tracing::info_span!("migration", %migration, target = %plan.request.target, role = "source");
     let _entered = span.enter();
     observer(Progress::Started(migration));
     let phases = Phases::new(agent, Role::Source, migration, cancel.clone(), observer);
     SourceRun {
         agent,
-        plan: plan.clone(),
         cancel,
         migration,
         address: address.clone(),
-        phases,
-        strategy: strategy::STOP_AND_COPY,
-        pid,
-        streams: 1,
-        rate: None,
-        page_wait_us: None,
-        remains: None,
-        server: None,
-        first_stream: None,
-        pages: None,
-        standby: None,
-        meter: Meter::default(),
-        has_private_copies: false,
-        sends_image: false,
-        renumbering: Renumbering::default(),
-        data: DataDeparture::default(),
         group,
         index,
+        phases,
+        resources: Resources::default(),
     }
-    .run()
+    .run(plan, service_of(pid)?)
 }
 
-/// The source's side of one migration.
+/// The source's side of one migration. Each phase returns what the next ones need.
 struct SourceRun<'a> {
     agent: &'a Agent,
-    plan: Plan,
     cancel: &'a Cancel,
     migration: MigrationId,
     address: PeerAddress,
-    phases: Phases<'a>,
-    strategy: Strategy,
-    /// The number of page streams.
-    streams: u8,
-    /// Their rate in bytes per second, if enough was pre-copied to measure it.
-    rate: Option<f64>,
-    /// For how long threads have waited for pages after the thaw, if that is known.
-    page_wait_us: Option<u64>,
-    /// What the release could not remove.
-    remains: Option<ObstacleReport>,
-    /// Whether the destination asks for private copies.
-    has_private_copies: bool,
-    /// Whether it asks for the image of their container.
-    sends_image: bool,
-    renumbering: Renumbering,
-    data: DataDeparture,
     /// The migrations that it succeeds or fails with.
     group: &'a Group,
-    /// Its place among them.
+    /// Its index among them.
     index: usize,
-    /// PID of the first process.
-    pid: u32,
-    /// The post-copy page server. Kept here because both starting and stopping it take time.
+    phases: Phases<'a>,
+    resources: Resources,
+}
+
+/// What a failed phase must not drop. Its end takes time, which the processes would spend frozen, or would reach the
+/// destination before the cause of the failure.
+#[derive(Default)]
+struct Resources {
+    data: DataDeparture,
+    /// The post-copy page server.
     server: Option<PageServer>,
     /// The first page stream, if it was opened while the destination prepared.
     first_stream: Option<Result<Box<dyn Connection>, Failure>>,
-    /// All of them, if pre-copy began then.
+    /// All page streams, if pre-copy had a head start.
     pages: Option<PageLink>,
-    /// What the first forwarded client would otherwise wait for.
+    /// The forwarder that the first client would otherwise wait for.
     standby: Option<StandbyGuard>,
-    meter: Meter,
 }
 
 /// The destination, after the handshake.
@@ -161,6 +134,43 @@ struct Peer {
     link: Link,
     welcome: Welcome,
     clock_offset_ns: i64,
+    /// The obstacles that arise from differences between the hosts.
+    differences: Vec<ObstacleReport>,
+    /// This host's address on the link.
+    local_address: Option<IpAddr>,
+}
+
+/// Processes that both hosts have admitted.
+struct Admitted {
+    plan: Plan,
+    survey: Survey,
+    notes: Vec<ObstacleReport>,
+    renumbering: Renumbering,
+    /// Whether the destination will ask for private copies.
+    has_private_copies: bool,
+    /// Whether it will ask for the image of their container.
+    sends_image: bool,
+}
+
+/// Both sides are ready for memory.
+struct Preparation {
+    source: Box<dyn Source>,
+    /// Bytes of files that were sent.
+    copied_bytes: u64,
+    /// Whether the destination has room for pre-copy.
+    has_room: bool,
+    /// It has measured the head start.
+    meter: Meter,
+}
+
+/// How memory is sent.
+#[derive(Clone, Copy)]
+struct Tuning {
+    strategy: Strategy,
+    /// The number of page streams.
+    streams: u8,
+    /// Their rate in bytes per second, if enough was pre-copied to measure it.
+    rate: Option<f64>,
 }
 
 /// Frozen processes that the destination is ready to resume.
@@ -168,53 +178,53 @@ struct Transferred {
     server: Option<PageServer>,
     held: Held<Option<hold::Limit>>,
     totals: PageTotals,
-    ready: Rebuilt,
+    ready: Ready,
+}
+
+/// What is known once the processes run on the destination.
+#[derive(Default)]
+struct Decided {
+    /// When they resumed, by the destination's real-time clock.
+    thawed_at_ns: Option<i64>,
+    /// For how long threads have waited for pages after that.
+    page_wait_us: u64,
+    /// What the release could not remove.
+    remains: Option<ObstacleReport>,
 }
 
 impl SourceRun<'_> {
-    fn run(mut self) -> Result<Migrated, Failure> {
-        let (survey, own, peer) = self.negotiate()?;
-        let cgroup =
-            process::cgroup_of(self.pid).map_err(pmig_proto::system_error("its cgroup"))?;
-        let service =
-            service::name_of(&cgroup).filter(|_| process_tree::parent(self.pid) == Some(1));
-        let workloads = Vec::from_iter(survey.workload_name());
-        match self.move_to(&peer, survey, own) {
-            Ok(mut report) => {
-                report.phases = self.phases.into_times();
-                report.obstacles.extend(self.remains);
-                Ok(Migrated {
-                    report,
-                    page_wait_us: self.page_wait_us.unwrap_or(0),
-                    relay_failures: ties::requests::failures_of(self.agent, self.migration),
-                    members: Vec::new(),
-                    workloads,
-                })
+    fn run(mut self, plan: &Plan, service: Option<(String, u32)>) -> Result<Migrated, Failure> {
+        let (peer, plan) = self.negotiate(plan)?;
+        let is_member = plan.member.is_some();
+        let failure = match self.move_to(&peer, plan) {
+            Ok(mut migrated) => {
+                migrated.report.phases = self.phases.into_times();
+                migrated.relay_failures = ties::requests::failures_of(self.agent, self.migration);
+                return Ok(migrated);
             }
-            Err(failure) => {
-                // The others must not stay frozen while this one waits for the destination.
-                self.group.fail(self.index);
-                // Best effort: nothing is committed, and the destination queries the outcome if it hears nothing.
-                if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
-                    let _ = peer.link.send(&Abort(failure.clone()));
-                    if failure.code == FailureCode::LinkLost {
-                        return Err(self.or_ended(service, self.cause_of(failure)));
-                    }
-                    // Wait for its cleanup: what it has restored would conflict with the next attempt.
-                    if failure.side == Some(Side::Destination) || self.plan.member.is_some() {
-                        peer.link.wait_for_end(peer::REPLY_LIMIT);
-                    }
-                    return Err(self.or_ended(service, failure));
-                }
-                Err(failure)
-            }
+            Err(failure) => failure,
+        };
+        // The others must not stay frozen while this one waits for the destination.
+        self.group.fail(self.index);
+        if failure.owner != Owner::SourceRunning || self.agent.is_ended() {
+            return Err(failure);
         }
+        // Best effort: nothing is committed, and the destination queries the outcome if it hears nothing.
+        let _ = peer.link.send(&Abort(failure.clone()));
+        if failure.code == FailureCode::LinkLost {
+            return Err(Self::or_ended(service, self.cause_of(failure)));
+        }
+        // Wait for its cleanup: what it has restored would conflict with the next attempt.
+        if failure.side == Some(Side::Destination) || is_member {
+            peer.link.wait_for_end(peer::REPLY_LIMIT);
+        }
+        Err(Self::or_ended(service, failure))
     }
 
     /// Says so if the service has ended, which is then the cause. It may run again, so a drain must not take it for gone.
-    fn or_ended(&self, service: Option<&str>, failure: Failure) -> Failure {
+    fn or_ended(service: Option<(String, u32)>, failure: Failure) -> Failure {
         match service {
-            Some(unit) if process_tree::is_ending(self.pid) => Failure {
+            Some((unit, pid)) if process_tree::is_ending(pid) => Failure {
                 code: FailureCode::CaptureFailed,
                 message: format!("{unit} has ended meanwhile, and has not moved: `systemctl status {unit}` shows whether systemd has restarted it"),
                 obstacles: Vec::new(),
@@ -232,67 +242,69 @@ impl SourceRun<'_> {
             .owned_by(failure.owner)
     }
 
-    fn move_to(
-        &mut self,
-        peer: &Peer,
-        survey: Survey,
-        own: Vec<ObstacleReport>,
-    ) -> Result<MigrationReport, Failure> {
-        let (mut obstacles, survey) = self.admit(peer, survey, own)?;
-        self.require_whole_group(&survey)?;
+    fn move_to(&mut self, peer: &Peer, plan: Plan) -> Result<Migrated, Failure> {
+        let admitted = self.admit(peer, plan)?;
+        self.require_whole_group(&admitted)?;
         // A refusal of another must leave the destination untouched.
         self.wait_for_group()?;
-        let bytes = survey.memory_bytes;
-        self.strategy = strategy::choose(self.plan.strategy, bytes, self.plan.max_downtime);
-        if self.plan.dry_run {
-            return Ok(self.end_dry_run(peer, bytes, obstacles));
+        let planned = self.tuning(&admitted);
+        if admitted.plan.request.dry_run {
+            return Ok(self.end_dry_run(peer, admitted, planned.strategy));
         }
-        let streams = self
-            .plan
-            .streams
-            // Over ssh, all streams would share one TCP connection.
-            .or(self.address.is_by_ssh().then_some(1))
-            .unwrap_or_else(|| strategy::streams(bytes));
-        self.streams = streams.clamp(1, strategy::MAX_STREAMS);
-        let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
-        let was_precopy = self.strategy.sends_ahead && bytes != 0;
-        let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, has_room)?;
-        if self.strategy.may_serve() {
-            self.server = Some(self.make_server(&peer.link)?);
+        let mut prepared = self.prepare(peer, &admitted, planned)?;
+        let (precopied, pages, tuning) =
+            self.precopy(peer, &admitted.plan, &mut prepared, planned)?;
+        let mut source = prepared.source;
+        if tuning.strategy.may_serve() {
+            self.resources.server = Some(self.make_server(&peer.link)?);
         }
-        let transferred = match self.stop_and_copy(source.as_mut(), peer, pages.first(), &survey) {
-            Ok(transferred) => transferred,
-            Err(failure) if failure.phase == Phase::Transfer.name() => {
-                return Err(self.cause_of(roll_back(source, failure)))
-            }
-            Err(failure) => return Err(roll_back(source, failure)),
-        };
+        let transferred =
+            match self.stop_and_copy(source.as_mut(), (peer, pages.first()), &admitted, tuning) {
+                Ok(transferred) => transferred,
+                Err(failure) if failure.phase == Phase::Transfer.name() => {
+                    return Err(self.cause_of(roll_back(source, failure)))
+                }
+                Err(failure) => return Err(roll_back(source, failure)),
+            };
         // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
         drop(pages);
+        let (mut admitted, mut notes) = (admitted, source.notes());
+        source.note_skipped_files(&mut admitted.notes);
+        if planned.strategy.sends_ahead
+            && admitted.survey.memory_bytes != 0
+            && !tuning.strategy.sends_ahead
+        {
+            notes.push("the destination has too little free memory for pre-copy".to_owned());
+        }
         let served = transferred
             .server
             .as_ref()
-            .map(|own| (own, transferred.held.captured.later_bytes));
-        let mut notes = crate::outcome::decode_skipped(source.notes(), &mut obstacles);
-        if was_precopy && !self.strategy.sends_ahead {
-            notes.push("the destination has too little free memory for pre-copy".to_owned());
+            .map(|server| (server, transferred.held.captured.later_bytes));
+        let decided = self.decide(source, peer, admitted.survey.pid, served)?;
+        let mut migrated = self.final_report(peer, admitted, tuning, transferred, decided);
+        let (report, data) = (&mut migrated.report, &self.resources.data);
+        report.notes.extend(notes.into_iter().chain(data.notes()));
+        let earlier_bytes = [precopied.bytes, prepared.copied_bytes, data.bytes()];
+        report.bytes = earlier_bytes
+            .into_iter()
+            .fold(report.bytes, u64::saturating_add);
+        report.pages = report.pages.saturating_add(precopied.pages);
+        report.pages_ahead = precopied.pages;
+        Ok(migrated)
+    }
+
+    /// Chooses the strategy and the page streams by the size of the processes.
+    fn tuning(&self, Admitted { plan, survey, .. }: &Admitted) -> Tuning {
+        let (request, bytes) = (&plan.request, survey.memory_bytes);
+        // Over ssh, all streams would share one TCP connection.
+        let streams = request.streams.or(self.address.is_by_ssh().then_some(1));
+        Tuning {
+            strategy: strategy::choose(request.strategy, bytes, request.max_downtime),
+            streams: streams
+                .unwrap_or_else(|| strategy::streams(bytes))
+                .clamp(1, strategy::MAX_STREAMS),
+            rate: None,
         }
-        let thawed_at = self.decide(source, peer, served)?;
-        let thawed_at = thawed_at.map_or_else(realtime_ns, |time| {
-            time.saturating_sub(peer.clock_offset_ns)
-        });
-        let mut report = self.final_report(transferred, thawed_at, bytes, obstacles);
-        report
-            .notes
-            .extend(notes.into_iter().chain(self.data.notes()));
-        report.bytes = report
-            .bytes
-            .saturating_add(ahead.bytes)
-            .saturating_add(copied)
-            .saturating_add(self.data.bytes());
-        report.pages = report.pages.saturating_add(ahead.pages);
-        report.pages_ahead = ahead.pages;
-        Ok(report)
     }
 
     fn wait_for_group(&self) -> Result<(), Failure> {
@@ -300,9 +312,8 @@ impl SourceRun<'_> {
     }
 
     /// Fails if a container would leave some of its pod behind.
-    fn require_whole_group(&self, survey: &Survey) -> Result<(), Failure> {
-        let planned = self
-            .plan
+    fn require_whole_group(&self, Admitted { plan, survey, .. }: &Admitted) -> Result<(), Failure> {
+        let planned = plan
             .member
             .as_ref()
             .map_or(self.group.size(), |member| member.pod_size);
@@ -322,6 +333,13 @@ impl SourceRun<'_> {
             port: self.address.port,
         }
     }
+}
+
+/// Returns the unit of which `pid` is a main process, with that PID.
+fn service_of(pid: u32) -> Result<Option<(String, u32)>, Failure> {
+    let cgroup = process::cgroup_of(pid).map_err(pmig_proto::system_error("its cgroup"))?;
+    let unit = service::name_of(&cgroup).filter(|_| process_tree::parent(pid) == Some(1));
+    Ok(unit.map(|unit| (unit.to_owned(), pid)))
 }
 
 /// Aborts a migration before the commit point and resumes the processes.

@@ -4,21 +4,23 @@
 use crate::agent::Agent;
 use crate::machine::Rounds;
 use crate::machine::Route;
-use crate::machine::Source;
 use crate::migrate::causes::reason_or;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
+use crate::migrate::source::Peer;
+use crate::migrate::source::Preparation;
 use crate::migrate::source::SourceRun;
+use crate::migrate::source::Tuning;
 use crate::peer::connect_for;
+use crate::plan::Plan;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
-use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::PagesSent;
+use pmig_proto::Precopied;
 use pmig_proto::Purpose;
 use pmig_state::memory::strategy;
 use pmig_sys::kernel::PageTotals;
@@ -55,24 +57,31 @@ pub(super) fn cause(
 }
 
 impl SourceRun<'_> {
-    /// Opens the page streams, and pre-copies memory if the strategy does that and the destination `has_room`.
-    pub(crate) fn precopy(
+    /// Opens the page streams, and pre-copies memory if the strategy does that and the destination has room. Returns what
+    /// was sent, the streams, and how the rest is sent.
+    pub(super) fn precopy(
         &mut self,
-        source: &mut dyn Source,
-        link: &Link,
-        has_room: bool,
-    ) -> Result<(PageTotals, PageLink), Failure> {
+        Peer { link, .. }: &Peer,
+        plan: &Plan,
+        prepared: &mut Preparation,
+        planned: Tuning,
+    ) -> Result<(PageTotals, PageLink, Tuning), Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
-        let (address, deadline) = (self.address_of(link), self.freeze_deadline());
-        if !has_room && self.strategy.sends_ahead && !self.strategy.needs_store {
-            self.strategy = match self.strategy.leaves_behind {
+        let (address, deadline) = (self.address_of(link), self.freeze_deadline(plan));
+        let mut strategy = planned.strategy;
+        if !prepared.has_room && strategy.sends_ahead && !strategy.needs_store {
+            strategy = match strategy.leaves_behind {
                 Some(_) => strategy::POST_COPY,
                 None => strategy::STOP_AND_COPY,
             };
         }
-        let (strategy, meter) = (self.strategy, &self.meter);
-        let (opened, first, count) = (self.pages.take(), self.first_stream.take(), self.streams);
-        let has_store = strategy.needs_store && self.plan.store.is_some();
+        let (source, meter) = (prepared.source.as_mut(), &prepared.meter);
+        let (opened, first, count) = (
+            self.resources.pages.take(),
+            self.resources.first_stream.take(),
+            planned.streams,
+        );
+        let has_store = strategy.needs_store && plan.request.store.is_some();
         let send = |phases: &Phases<'_>| {
             let open = || open_streams(agent, (&address, migration), first, count, cancel);
             let pages = opened.map_or_else(open, Ok)?;
@@ -94,24 +103,35 @@ impl SourceRun<'_> {
             // Later pages are not compressed, so the rate is based on the bytes on the wire.
             meter.bytes.set(sent.bytes);
             // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.
-            let received: PagesSent = link.receive(agent.options.step_limit)?;
-            if strategy.sends_ahead && received.pages != sent.pages && !strategy.needs_store {
+            let received: Precopied = link.receive(agent.options.step_limit)?;
+            if strategy.sends_ahead
+                && received != Precopied::Pages(sent.pages)
+                && !strategy.needs_store
+            {
                 source.forget_precopy();
             }
             // While the rounds of its data still run.
             self.group.agree(true, cancel)?;
             source.wait_until_idle()?;
             self.group.agree(true, cancel)?;
-            self.data.before_freeze(phases)?;
+            self.resources.data.before_freeze(phases)?;
             Ok((sent, pages))
         };
-        let sent = self.phases.run(Phase::Precopy, |phases| {
+        let (sent, pages) = self.phases.run(Phase::Precopy, |phases| {
             send(phases).map_err(|failure| cause(agent, cancel, deadline, failure))
         })?;
-        self.rate = meter.rate();
-        if let Some(rate) = self.rate {
-            self.strategy = strategy.for_link(rate, self.plan.max_downtime);
-        }
-        Ok(sent)
+        let rate = meter.rate();
+        let strategy = rate.map_or(strategy, |rate| {
+            strategy.for_link(rate, plan.request.max_downtime)
+        });
+        Ok((
+            sent,
+            pages,
+            Tuning {
+                strategy,
+                rate,
+                ..planned
+            },
+        ))
     }
 }

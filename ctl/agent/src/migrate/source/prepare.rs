@@ -2,74 +2,79 @@
 //! The source's `prepare` phase.
 
 use crate::machine::Rounds;
-use crate::machine::Source;
 use crate::migrate::causes::no_store;
 use crate::migrate::causes::reason_or;
 use crate::migrate::container_image;
 use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::private_copies;
+use crate::migrate::source::meter::Meter;
 use crate::migrate::source::precopy;
+use crate::migrate::source::Admitted;
 use crate::migrate::source::Peer;
+use crate::migrate::source::Preparation;
 use crate::migrate::source::SourceRun;
+use crate::migrate::source::Tuning;
 use crate::options::for_size;
 use crate::peer;
 use crate::peer::connect_for;
-use crate::survey::Survey;
 use crate::ties::forwarding::standby;
 use pmig_core::phase::Phase;
 use pmig_proto::Failure;
+use pmig_proto::HeadStart;
 use pmig_proto::Prepare;
 use pmig_proto::Prepared;
 use pmig_proto::Purpose;
 use pmig_proto::Wanted;
-use pmig_state::earlier_peer;
 use pmig_state::memory::page_store::PageStore;
 use pmig_sys::kernel::PageTotals;
 
 impl SourceRun<'_> {
-    /// Prepares both sides, begins the pre-copy meanwhile, and sends a first copy of the files that the destination needs. Also returns the bytes
-    /// copied, and whether the destination has room for pre-copy.
+    /// Prepares both sides, begins the pre-copy meanwhile, and sends a first copy of the files that the destination needs.
     pub(super) fn prepare(
         &mut self,
         peer: &Peer,
-        survey: &Survey,
-    ) -> Result<(Box<dyn Source>, u64, bool), Failure> {
+        admitted: &Admitted,
+        Tuning {
+            strategy, streams, ..
+        }: Tuning,
+    ) -> Result<Preparation, Failure> {
+        let Admitted {
+            plan,
+            survey,
+            renumbering,
+            ..
+        } = admitted;
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
-        let address = self.address_of(&peer.link);
-        let ahead = match self.strategy.sends_ahead && !self.strategy.needs_store {
+        let (address, deadline) = (self.address_of(&peer.link), self.freeze_deadline(plan));
+        let precopy_bytes = match strategy.sends_ahead && !strategy.needs_store {
             true => survey.memory_bytes,
             false => 0,
         };
-        self.plan.destination = Some(self.address.clone());
-        self.plan.is_ordered = ahead != 0 && peer::stages_memory(&peer.welcome.facts);
-        self.plan.streams_log = container_image::streams_log(&peer.welcome.agent, &survey.records);
-        let plan = &self.plan;
-        let needs_store = self.strategy.needs_store;
-        let (later, deadline) = (self.strategy.may_serve(), self.freeze_deadline());
+        let meter = Meter::default();
         self.phases.run(Phase::Prepare, |phases| {
             // First, since it may take hours, in which the supervisor must work as usual.
-            self.data = DataDeparture::begin(
+            self.resources.data = DataDeparture::begin(
                 agent,
                 (migration, plan),
                 (&peer.link, &address),
-                (survey, &self.renumbering.map),
+                (survey, &renumbering.map),
                 cancel,
             )?;
-            self.data.converge(phases)?;
+            self.resources.data.converge(phases)?;
             // Not earlier: on the destination it could take the PID of a process that arrives.
-            if survey.leaves_a_port() && earlier_peer::keeps_standby(&peer.welcome.agent) {
-                self.standby = standby::begin(agent, migration, &self.address);
+            if survey.leaves_a_port() {
+                self.resources.standby = standby::begin(agent, migration, &self.address);
             }
-            if let Some(member) = plan.grouped() {
+            if let Some(member) = &plan.member {
                 self.group.agree(true, cancel)?;
                 // A member may mount the data of another, and its unit may start that of another unless that is fenced.
-                self.data.place(agent, &peer.link)?;
+                self.resources.data.place(agent, &peer.link)?;
                 self.group.agree(true, cancel)?;
                 // Containers may share volumes and networks.
                 self.group.wait_for_turn(member.predecessors, cancel)?;
             }
             let copies = survey.copies;
-            let store = plan.store.clone().filter(|_| needs_store);
+            let store = plan.request.store.clone().filter(|_| strategy.needs_store);
             let page_store = store
                 .as_ref()
                 .map(|path| PageStore::make(path, migration).map_err(no_store(path)))
@@ -79,10 +84,10 @@ impl SourceRun<'_> {
                 clock_offset_ns: peer.clock_offset_ns,
                 copies: copies.is_some(),
                 container: source.container().len() as u64,
-                ahead,
-                later,
+                precopy_bytes,
+                expects_postcopy: strategy.may_serve(),
                 store,
-                streams: self.streams,
+                streams,
             })?;
             peer.link.send_records(source.container())?;
             let limit = for_size(
@@ -90,35 +95,36 @@ impl SourceRun<'_> {
                 survey.memory_bytes,
                 &survey.records,
             );
-            let head_start =
-                match plan.is_ordered && earlier_peer::has_head_start(&peer.welcome.agent) {
-                    true => peer.link.receive::<Wanted>(limit)?.length,
-                    false => 0,
-                };
+            let head_start = match precopy_bytes {
+                0 => 0,
+                _ => peer.link.receive::<HeadStart>(limit)?.bytes,
+            };
             if head_start != 0 {
                 let rounds = Rounds {
-                    begun: &|number, bytes| self.meter.begin_round(phases, number, bytes),
+                    begun: &|number, bytes| meter.begin_round(phases, number, bytes),
                     cancel,
                     deadline,
                     slows_down: false,
                 };
                 let sent =
-                    precopy::open_streams(agent, (&address, migration), None, self.streams, cancel)
+                    precopy::open_streams(agent, (&address, migration), None, streams, cancel)
                         .and_then(|pages| {
                             let progress =
-                                &mut |sent: PageTotals| self.meter.advance(phases, sent.bytes);
+                                &mut |sent: PageTotals| meter.advance(phases, sent.bytes);
                             source.head_start(
-                                &self.pages.insert(pages).all,
+                                &self.resources.pages.insert(pages).all,
                                 (&rounds, head_start),
                                 progress,
                             )
                         });
                 sent.map_err(|failure| precopy::cause(agent, cancel, deadline, failure))?;
-                self.meter.pause();
-            } else if source.container().is_empty() && copies.is_none() && !self.has_private_copies
+                meter.pause();
+            } else if source.container().is_empty()
+                && copies.is_none()
+                && !admitted.has_private_copies
             {
                 // After a long preparation, a firewall might have forgotten the idle connection.
-                self.first_stream = Some(connect_for(
+                self.resources.first_stream = Some(connect_for(
                     agent,
                     &address,
                     Purpose::Pages(migration),
@@ -126,24 +132,20 @@ impl SourceRun<'_> {
                 ));
             }
             let mut copied = 0;
-            if self.sends_image || plan.streams_log {
+            if admitted.sends_image || survey.streams_log() {
                 copied = container_image::serve(agent, &peer.link, source.as_mut())?;
             }
             source.prepare()?;
             let prepared: Prepared = peer.link.receive(limit)?;
             self.group.end_turn();
-            if self.has_private_copies {
-                copied += private_copies::serve(
-                    agent,
-                    &peer.link,
-                    &survey.records,
-                    &self.renumbering.map,
-                )?;
+            if admitted.has_private_copies {
+                copied +=
+                    private_copies::serve(agent, &peer.link, &survey.records, &renumbering.map)?;
             }
-            if copies.is_none() {
-                return Ok((source, copied, prepared.ahead));
-            }
-            let wanted = peer::receive_wanted(agent, &peer.link)?;
+            let wanted = match copies {
+                Some(_) => peer::receive_announced::<Wanted>(agent, &peer.link)?,
+                None => Vec::new(),
+            };
 
             if !wanted.is_empty() {
                 let mut send = || {
@@ -155,7 +157,12 @@ impl SourceRun<'_> {
                 };
                 copied += send().map_err(|failure| reason_or(cancel, failure))?;
             }
-            Ok((source, copied, prepared.ahead))
+            Ok(Preparation {
+                source,
+                copied_bytes: copied,
+                has_room: prepared.has_room,
+                meter,
+            })
         })
     }
 }

@@ -2,13 +2,13 @@
 //! Carries out a plan, and records its outcome in the history.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
+use crate::api::migrate::MigrateRequest;
+use crate::api::migrate::Migrated;
 use crate::history::name_of;
 use crate::history::HistoryRecord;
 use crate::host::common::first_pid;
 use crate::migrate::phases::Observer;
 use crate::migrate::source::attempts;
-use crate::outcome::Migrated;
 use crate::plan::Plan;
 use crate::residents::JobInfo;
 use crate::ticketing::with_ticket;
@@ -16,8 +16,6 @@ use pmig_cluster::offer::Node;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationReport;
 use pmig_proto::Progress;
 use pmig_sys::sync::lock;
 use std::sync::Mutex;
@@ -29,10 +27,8 @@ impl Agent {
         request: &MigrateRequest,
         cancel: &Cancel,
         observer: Observer<'_>,
-    ) -> Result<MigrationReport, Failure> {
-        let plan = Plan::requested(request.clone(), MigrateOptions::default());
-        self.migrate_to_host(plan, cancel, observer)
-            .map(Migrated::encode)
+    ) -> Result<Migrated, Failure> {
+        self.migrate_to_host(Plan::new(request.clone()), cancel, observer)
     }
 
     /// Migrates to the host that `plan` names. `cancel` takes effect until the commit point.
@@ -42,13 +38,13 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<Migrated, Failure> {
-        let pid = first_pid(&plan.target).unwrap_or(0);
+        let pid = first_pid(&plan.request.target).unwrap_or(0);
         plan.job = JobInfo {
-            is_pinned: !plan.options.home.is_drain(),
-            is_recall_check: plan.job.is_recall_check && plan.dry_run,
+            is_pinned: !plan.request.home.is_drain(),
+            is_recall_check: plan.job.is_recall_check && plan.request.dry_run,
             ..self.cluster.residents.info(pid, self.cluster.name())
         };
-        self.migrate_and_record(&plan, &plan.host, None, cancel, observer)
+        self.migrate_and_record(&plan, &plan.request.host, None, cancel, observer)
     }
 
     /// Migrates to a node that this agent has chosen for a `reason`.
@@ -61,11 +57,8 @@ impl Agent {
         observer: Observer<'_>,
     ) -> Result<Migrated, Failure> {
         let PeerAddress { host, port } = node.address.into();
-        let plan = Plan {
-            host,
-            port,
-            ..plan.clone()
-        };
+        let mut plan = plan.clone();
+        (plan.request.host, plan.request.port) = (host, port);
         let mut migrated =
             self.migrate_and_record(&plan, &node.name, Some(reason), cancel, observer)?;
         migrated.report.destination = format!("{}:{port}", node.name);
@@ -80,7 +73,9 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<Migrated, Failure> {
-        let targets = [&plan.target].into_iter().chain(&plan.companions);
+        let targets = [&plan.request.target]
+            .into_iter()
+            .chain(&plan.request.companions);
         let requested = Vec::from_iter(targets.map(name_of));
         let last = Mutex::new(None);
         let name = || lock(&last);
@@ -92,9 +87,9 @@ impl Agent {
                 observer(progress);
             })
         });
-        if !plan.dry_run {
+        if !plan.request.dry_run {
             let report = result.clone().map(|migrated| migrated.report);
-            let history_record = HistoryRecord::of(plan.target.pid(), peer, &report);
+            let history_record = HistoryRecord::of(plan.request.target.pid(), peer, &report);
             let migration = *name();
             let refusal = result
                 .as_ref()

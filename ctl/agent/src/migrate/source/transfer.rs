@@ -5,11 +5,12 @@ use crate::machine::Captured;
 use crate::machine::Source;
 use crate::migrate::causes::reason_or;
 use crate::migrate::private_copies;
+use crate::migrate::source::Admitted;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::migrate::source::Transferred;
+use crate::migrate::source::Tuning;
 use crate::options::for_size;
-use crate::outcome::Rebuilt;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
@@ -21,8 +22,9 @@ use pmig_proto::Failure;
 use pmig_proto::PagesSent;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
+use pmig_proto::Ready;
+use pmig_proto::Wanted;
 use pmig_state::memory::postcopy::server::PageServer;
-use pmig_state::memory::strategy;
 use pmig_sys::kernel::PageTotals;
 
 impl SourceRun<'_> {
@@ -30,25 +32,21 @@ impl SourceRun<'_> {
     pub(super) fn stop_and_copy(
         &mut self,
         source: &mut dyn Source,
-        peer: &Peer,
-        pages: &dyn Connection,
-        survey: &Survey,
+        (peer, pages): (&Peer, &dyn Connection),
+        admitted: &Admitted,
+        tuning: Tuning,
     ) -> Result<Transferred, Failure> {
         self.wait_for_group()?;
-        let held = self.hold(source, &peer.welcome.facts)?;
+        let plan = &admitted.plan;
+        let held = self.hold(source, plan, tuning, &peer.welcome.facts)?;
 
-        self.ensure_within_limit(held.frozen_at, &held.captured)?;
-        let totals = self.transfer(
-            source,
-            (&peer.link, pages),
-            &held.captured,
-            survey.copies.is_some(),
-        )?;
+        self.ensure_within_limit(plan, tuning, &held)?;
+        let totals = self.transfer(source, (&peer.link, pages), &held.captured, admitted)?;
         let server = self.serve(source)?;
-        let ready = self.rebuild(&peer.link, survey)?;
+        let ready = self.rebuild(&peer.link, &admitted.survey)?;
         // Until all are ready, a cancellation and the limit of the downtime still count.
         self.wait_for_group()?;
-        self.ensure_within_limit(held.frozen_at, &held.captured)?;
+        self.ensure_within_limit(plan, tuning, &held)?;
         Ok(Transferred {
             server,
             held,
@@ -69,22 +67,26 @@ impl SourceRun<'_> {
         source: &mut dyn Source,
         (link, pages): (&Link, &dyn Connection),
         captured: &Captured,
-        copies: bool,
+        admitted: &Admitted,
     ) -> Result<PageTotals, Failure> {
-        let agent = self.agent;
+        let (agent, renumbering, data) =
+            (self.agent, &admitted.renumbering, &mut self.resources.data);
         self.phases.run(Phase::Transfer, |phases| {
-            let shares_data = self.plan.grouped().is_some_and(|member| member.shares_data);
+            let shares_data = admitted
+                .plan
+                .member
+                .as_ref()
+                .is_some_and(|member| member.shares_data);
             if shares_data {
                 // No member opens its files on the destination before all data is complete.
-                self.data
-                    .begin_last_round(self.group.exchange(&captured.records, self.cancel)?);
-                self.data.end_last_round()?;
-                self.data.place(agent, link)?;
+                data.begin_last_round(self.group.exchange(&captured.records, self.cancel)?);
+                data.end_last_round()?;
+                data.place(agent, link)?;
                 self.group.agree(true, self.cancel)?;
             } else {
-                self.data.begin_last_round([&captured.records[..]]);
+                data.begin_last_round([&captured.records[..]]);
             }
-            let records = self.renumbering.capture(&captured.records)?;
+            let records = renumbering.capture(&captured.records)?;
             let length = records.len() as u64;
             link.send(&Capture {
                 length,
@@ -92,15 +94,16 @@ impl SourceRun<'_> {
             })?;
             link.send_records(&records)?;
             if !shares_data {
-                self.data.end_last_round()?;
+                data.end_last_round()?;
             }
             let mut copied = 0;
-            if self.has_private_copies {
-                copied =
-                    private_copies::serve(agent, link, &captured.records, &self.renumbering.map)?;
+            if admitted.has_private_copies {
+                copied = private_copies::serve(agent, link, &captured.records, &renumbering.map)?;
             }
-            let wanted = copies
-                .then(|| peer::receive_wanted(agent, link))
+            let wanted = admitted
+                .survey
+                .copies
+                .map(|_| peer::receive_announced::<Wanted>(agent, link))
                 .transpose()?;
             let total = captured.memory_bytes;
             let mut progress = |sent: PageTotals| {
@@ -120,23 +123,16 @@ impl SourceRun<'_> {
 
     /// Starts serving post-copy page requests, if any memory stays on the source.
     fn serve(&mut self, source: &dyn Source) -> Result<Option<PageServer>, Failure> {
-        let Some(memory) = source.memory()? else {
-            // With nothing left for post-copy, the strategy was in effect pre-copy.
-            if self.strategy.sends_ahead {
-                self.strategy = strategy::PRE_COPY;
-            }
-            return Ok(None);
-        };
-        Ok(self.server.take().map(|server| server.serve(memory)))
+        let memory = source.memory()?;
+        Ok(memory.and_then(|memory| Some(self.resources.server.take()?.serve(memory))))
     }
 
-    fn rebuild(&mut self, link: &Link, survey: &Survey) -> Result<Rebuilt, Failure> {
+    fn rebuild(&mut self, link: &Link, survey: &Survey) -> Result<Ready, Failure> {
         let limit = for_size(
             self.agent.options.step_limit,
             survey.memory_bytes,
             &survey.records,
         );
-        self.phases
-            .run(Phase::Rebuild, |_| link.receive(limit).map(Rebuilt::decode))
+        self.phases.run(Phase::Rebuild, |_| link.receive(limit))
     }
 }

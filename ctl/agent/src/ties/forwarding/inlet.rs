@@ -38,7 +38,7 @@ use std::time::Duration;
 /// How long a connection is kept without a call.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// Serves a connection of [`workload_call::FORWARDING`].
+/// Serves a connection of [`Purpose::Forwarding`].
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
     workload_call::accept(agent, connection.as_mut())?;
     let state = agent

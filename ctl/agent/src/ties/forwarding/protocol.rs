@@ -10,6 +10,7 @@ use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::MigrationId;
+use pmig_proto::Purpose;
 use pmig_relay::spec::ChannelId;
 use pmig_state::resources::ties::forwarding::delivery::Client;
 use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
@@ -71,7 +72,7 @@ pub(super) fn connect(
     transport: &dyn Transport,
     address: &PeerAddress,
 ) -> io::Result<Box<dyn Connection>> {
-    workload_call::call(transport, address, workload_call::FORWARDING).map_err(io::Error::other)
+    workload_call::call(transport, address, Purpose::Forwarding).map_err(io::Error::other)
 }
 
 pub(super) fn ask(

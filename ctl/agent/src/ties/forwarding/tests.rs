@@ -665,7 +665,6 @@ fn lift_for_maintenance(tree: &mut Tree) -> io::Result<(ForwardingPlan, Vec<Foun
     let circumstances = Circumstances {
         mode: HomeMode::Temporary,
         keeps_ports: true,
-        forwards_udp: true,
         addresses: vec![[203, 0, 113, 1].into()],
         ..Circumstances::default()
     };
@@ -792,17 +791,7 @@ fn udp_tree(address: SocketAddr) -> Tree {
 #[test]
 fn the_plan_says_what_a_udp_port_loses() -> io::Result<()> {
     let tree = |host: u8| udp_tree(([203, 0, 113, host], 137).into());
-    let earlier_peer = Circumstances {
-        mode: HomeMode::Temporary,
-        keeps_ports: true,
-        ..Circumstances::default()
-    };
     for ((plan, notes), ports, text) in [
-        (
-            capture::lift(&mut tree(1), &earlier_peer)?,
-            0,
-            "needs pmig 0.9.0",
-        ),
         (
             lift_for_maintenance(&mut tree(255))?,
             0,

@@ -11,7 +11,6 @@
 pub(crate) mod capture;
 pub(crate) mod restore;
 pub mod select;
-pub mod service_data;
 #[cfg(test)]
 mod tests;
 pub(crate) mod walk;

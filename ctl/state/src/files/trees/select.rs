@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Selects the directories whose trees are copied, and says why others are not.
 
-use crate::compat::facts::HostFacts;
 use crate::files::manifest::is_elsewhere;
 use crate::files::manifest::is_on_tmpfs;
 use crate::files::manifest::PROTECTED;
@@ -22,8 +21,7 @@ use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
 use pmig_host::paths::split;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
-use pmig_proto::ObstacleReport;
+use pmig_proto::SurveyOptions;
 use pmig_sys::credentials;
 use pmig_sys::procfs;
 use pmig_sys::selinux;
@@ -113,10 +111,10 @@ pub(crate) enum Origin {
 /// Chooses the roots of `tree.copied`. Returns the notes and refusals. `copies_files` stands for `--copy-files`.
 ///
 /// The calling thread must see the mounts of the processes.
-pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
+pub fn select(tree: &mut Tree, copies_files: bool, options: &SurveyOptions) -> Vec<Found> {
     let mut selection = Selection {
         tree,
-        is_possible: !options.without_directories,
+        is_possible: options.copies_directories(),
         roots: Vec::new(),
         covered: HashSet::new(),
         named: Size::default(),
@@ -178,17 +176,6 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
     found
 }
 
-/// Returns whether the host with these facts has a release that knows nothing of copied trees.
-pub fn is_unknown_to(facts: &[u8]) -> bool {
-    HostFacts::from_bytes(facts).is_ok_and(|facts| !facts.copies_directories)
-}
-
-/// Returns whether a survey with these obstacles has selected a tree.
-pub fn has_selected(obstacles: &[ObstacleReport]) -> bool {
-    let mut codes = obstacles.iter().map(|one| one.code.as_str());
-    codes.any(|code| code == source::DIRECTORY_COPIED.code)
-}
-
 struct Selection<'a> {
     tree: &'a Tree,
     is_possible: bool,
@@ -246,7 +233,7 @@ impl Selection<'_> {
         } else if origin == Origin::Working && is_home(self.tree, path) {
             Some("a whole home directory")
         } else if !self.is_possible {
-            Some("that takes root, and pmig 0.3.0 or later on the destination")
+            Some("that takes root")
         } else if self.tree.has_other_root() {
             Some("the processes have their own root file system")
         } else if self.roots.len() >= MAX_ROOTS {

@@ -9,7 +9,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::trees::Root;
-use pmig_proto::MigrateOptions;
+use pmig_proto::SurveyOptions;
 use std::fs;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
@@ -43,7 +43,7 @@ fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
 #[test]
 fn a_socket_that_appears_after_the_survey_is_named() -> std::io::Result<()> {
     let root = tempfile::tempdir()?;
-    let mut options = MigrateOptions::default();
+    let mut options = SurveyOptions::default();
     options.copy_dirs.push(root.path().into());
     let mut tree = Tree::from(Image::empty(std::process::id()));
     select(&mut tree, false, &options);
@@ -62,7 +62,7 @@ fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
     for number in 0..12 {
         std::os::unix::net::UnixListener::bind(root.path().join(number.to_string()))?;
     }
-    let mut options = MigrateOptions::default();
+    let mut options = SurveyOptions::default();
     options.copy_dirs.push(root.path().into());
     let mut notes = select(
         &mut Tree::from(Image::empty(std::process::id())),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Pre-copy control messages from source to destination, for hosts that advertise `stages_memory`.
+//! Pre-copy control messages from source to destination.
 //!
 //! They travel on the first page stream, each as a 32-bit length and its postcard encoding. The destination completes
 //! one before it reads the next, so a layout takes effect between the same pages on all streams.

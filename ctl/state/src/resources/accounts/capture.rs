@@ -61,11 +61,6 @@ pub fn inherit(tree: &mut Tree, survey: &Tree) {
     }
 }
 
-/// Returns the IDs that hosts compare, as text.
-pub(crate) fn listed(tree: &Tree) -> Vec<String> {
-    ids(tree).iter().map(Id::to_string).collect()
-}
-
 /// Returns the owners of a service's data, and of the logs and runtime files that the destination may create.
 fn data_owners(tree: &Tree) -> io::Result<BTreeSet<Id>> {
     /// How many entries of each item are inspected, breadth first.

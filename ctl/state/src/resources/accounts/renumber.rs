@@ -32,10 +32,9 @@ use zerocopy::little_endian::U32;
 
 const ON_NETWORK: &str = "its files on a network file system keep their numbers";
 
-/// Compares this host's local accounts with those among a peer's encoded host facts, if it has sent them.
-pub fn towards(facts: &[u8]) -> io::Result<Option<IdMap>> {
-    let map = |there| between(&Table::read()?, &there, &Nss);
-    Table::among(facts).map(map).transpose()
+/// Compares this host's local accounts with the [encoded](super::table::encode) ones of a peer.
+pub fn towards(accounts: &[u8]) -> io::Result<IdMap> {
+    between(&Table::read()?, &Table::decode(accounts)?, &Nss)
 }
 
 /// `all` has this host's accounts of name services too.

@@ -1,16 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The local accounts of a host, which `doctor --peer` and the source of a service ask for along with the host facts.
+//! The local accounts of a host, which `doctor --peer` and the source of a service ask for .
 
 use crate::resources::accounts::image::Id;
 use serde::Deserialize;
 use serde::Serialize;
-use serde_json::Map;
-use serde_json::Value;
 use std::fs;
 use std::io;
-
-/// The key among the host facts: `true` in a request, and a [`Table`] in the answer. Earlier releases skip it.
-const KEY: &str = "accounts";
 
 /// Resolves names and IDs.
 pub(super) trait Database {
@@ -41,9 +36,9 @@ impl Table {
         Self(users.chain(groups).collect())
     }
 
-    /// Returns the one among a peer's encoded host facts.
-    pub(crate) fn among(facts: &[u8]) -> Option<Self> {
-        serde_json::from_value(member(facts)?).ok()
+    /// Decodes a peer's.
+    pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {
+        Ok(serde_json::from_slice(bytes)?)
     }
 
     pub(super) fn name(&self, id: Id) -> Option<&str> {
@@ -67,30 +62,8 @@ impl Database for Table {
     }
 }
 
-fn member(facts: &[u8]) -> Option<Value> {
-    let mut members: Map<String, Value> = serde_json::from_slice(facts).ok()?;
-    members.remove(KEY)
-}
-
-fn with_member(facts: &[u8], value: Value) -> io::Result<Vec<u8>> {
-    let mut members: Map<String, Value> = serde_json::from_slice(facts)?;
-    members.insert(KEY.to_owned(), value);
-    Ok(serde_json::to_vec(&members)?)
-}
-
-/// Adds the request for the peer's accounts to encoded host facts.
-pub fn request(facts: &[u8]) -> io::Result<Vec<u8>> {
-    with_member(facts, true.into())
-}
-
-/// Returns whether a peer's encoded host facts have that request.
-pub fn is_requested(facts: &[u8]) -> bool {
-    member(facts) == Some(true.into())
-}
-
-/// Adds this host's accounts to its encoded facts, unless they would not fit into a message.
-pub fn answer(facts: &[u8]) -> io::Result<Vec<u8>> {
-    let answer = with_member(facts, serde_json::to_value(Table::read()?)?)?;
-    let fits = answer.len() <= pmig_wire::message::MAX_BODY as usize / 2;
-    Ok(if fits { answer } else { facts.to_vec() })
+/// Encodes this host's accounts, unless they would not fit into a message.
+pub fn encode() -> io::Result<Option<Vec<u8>>> {
+    let bytes = serde_json::to_vec(&Table::read()?)?;
+    Ok(Some(bytes).filter(|bytes| bytes.len() <= pmig_wire::message::MAX_BODY as usize / 2))
 }

@@ -12,7 +12,7 @@ pub fn workload(tree: &Tree) -> Option<&Workload> {
 }
 
 /// Like [`workload`], but not for a rootless container, whose files are treated like those of any user's process.
-pub(crate) fn root_workload(tree: &Tree) -> Option<&Workload> {
+pub fn root_workload(tree: &Tree) -> Option<&Workload> {
     workload(tree).filter(|_| tree.container_user().is_none())
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Selects the directories that are served to a host of an earlier release: working directories, and those of open data
-//! files.
+//! Selects the directories that are served to processes that can get no view of this host, since they have another home
+//! node: working directories, and those of open data files.
 
 use crate::error::io;
 use crate::error::CaptureError;
@@ -29,7 +29,7 @@ use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
 use pmig_host::paths::split;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
+use pmig_proto::SurveyOptions;
 use pmig_relay::files::FileUser;
 use pmig_relay::program;
 use pmig_sys::process;
@@ -44,7 +44,7 @@ use std::os::unix::fs::MetadataExt;
 pub(super) fn select(
     tree: &mut Tree,
     may_stay_tied: bool,
-    options: &MigrateOptions,
+    options: &SurveyOptions,
 ) -> Result<Vec<Found>, CaptureError> {
     let (expected, inherited) = if options.is_unattended && tree.container.is_none() {
         (expected::directories(tree), expected::inherited(tree))
@@ -52,11 +52,11 @@ pub(super) fn select(
         Default::default()
     };
     // A drained host is about to go away, and copies go on following their processes.
-    let mut found = match may_stay_tied && !options.without_homefs && options.home == HomeMode::Auto
-    {
-        true => serve(tree, &(&expected | &inherited))?,
-        false => Vec::new(),
-    };
+    let mut found =
+        match may_stay_tied && options.serves_directories() && options.home == HomeMode::Auto {
+            true => serve(tree, &(&expected | &inherited))?,
+            false => Vec::new(),
+        };
     let is_left = |path: &&Vec<u8>| {
         tree.homefs
             .image

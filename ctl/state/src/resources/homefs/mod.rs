@@ -5,7 +5,7 @@
 //! destination starts a client, and makes it the root of their mount namespace ([`restore`]). So files are opened by path
 //! like any other. At a further migration the client tells what it serves, and which locks are held ([`capture`]).
 //!
-//! Earlier releases know no view, and are served single directories (`directories`).
+//! Processes that have another home node, and no view of it, are served single directories (`directories`).
 
 pub mod capture;
 mod deleted;

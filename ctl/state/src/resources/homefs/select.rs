@@ -23,8 +23,8 @@ use pmig_host::namespaces::HostNamespaces;
 use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
+use pmig_proto::SurveyOptions;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::MAX_VOLATILE_BYTES;
 use pmig_relay::program;
@@ -44,7 +44,7 @@ const VIEW: &str = "every path outside the operating system";
 pub fn select(
     tree: &mut Tree,
     copies_files: bool,
-    options: &MigrateOptions,
+    options: &SurveyOptions,
 ) -> Result<Vec<Found>, CaptureError> {
     let mut found = choose(tree, copies_files, options)?;
     // These ask for the destination's files.
@@ -58,7 +58,7 @@ pub fn select(
 fn choose(
     tree: &mut Tree,
     copies_files: bool,
-    options: &MigrateOptions,
+    options: &SurveyOptions,
 ) -> Result<Vec<Found>, CaptureError> {
     let is_plain = may_have_ties(tree, options.home) && has_hosts_ipc(tree);
     if let Some((image, is_linked)) = capture::served(tree)? {
@@ -69,9 +69,7 @@ fn choose(
     let is_possible = is_plain && !without_view && program::open().is_ok();
     if options.home == HomeMode::Always && !is_possible {
         let reason = match () {
-            () if options.without_view => {
-                "the destination is reached by ssh, or runs an earlier release"
-            }
+            () if options.without_view => "the destination is reached by ssh",
             () if without_view => "it has another home node",
             () if is_plain => "this host lacks pmig-relay",
             () => "it is a service or a container, or has namespaces or an AppArmor profile",
@@ -98,7 +96,7 @@ fn choose(
 
 /// Returns an obstacle for each working directory that processes would lose: a refusal if they were told to emigrate, and
 /// otherwise a risk. The trees that are copied must be known. systemd and podman make the directories of their own.
-pub fn lost_directories(tree: &Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
+pub fn lost_directories(tree: &Tree, copies_files: bool, options: &SurveyOptions) -> Vec<Found> {
     if tree.is_managed() || tree.has_other_root() {
         return Vec::new();
     }
@@ -125,13 +123,13 @@ fn go_on(
     tree: &mut Tree,
     (image, is_linked): (HomefsImage, bool),
     is_plain: bool,
-    options: &MigrateOptions,
+    options: &SurveyOptions,
 ) -> Vec<Found> {
     let is_possible = match image.view {
         // It names the files by their paths, which are the home node's.
         Some(_) if options.is_checkpoint && is_linked => return Vec::new(),
         Some(_) => is_plain && !options.without_view,
-        None => is_plain && !options.without_homefs,
+        None => is_plain && options.serves_directories(),
     };
     let obstacle = match (is_possible, is_linked) {
         (false, _) => &source::SERVED_DIRECTORY,
@@ -224,7 +222,7 @@ fn is_restored(of: &OpenFile, uid: u32) -> bool {
 }
 
 /// Sets the image for a first migration.
-fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, CaptureError> {
+fn visit(tree: &mut Tree, options: &SurveyOptions) -> Result<Vec<Found>, CaptureError> {
     let Some(user) = user_of(tree) else {
         return Ok(vec![refusal(
             "the tree",

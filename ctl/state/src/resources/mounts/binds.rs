@@ -272,26 +272,6 @@ pub fn unsaved(tree: &Tree) -> impl Iterator<Item = &Path> {
         .map(|mount| path_of(&mount.from))
 }
 
-/// Returns the obstacles with a peer that compares none. The calling thread must see the mounts of the host.
-pub(crate) fn with_earlier_peer(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
-    of_user(tree).map(|mount| {
-        let from = path_of(&mount.from);
-        // In doubt it holds data.
-        let is_harmless = !is_writable(mount)
-            || is_system(mount, !from.is_file())
-            || matches!(is_shared(from), Ok(true));
-        let obstacle = if is_harmless {
-            &destination::PEER_UNVERIFIED
-        } else {
-            &destination::PEER_OUTDATED
-        };
-        Found::new(
-            obstacle,
-            format!("the files in the bind mount {}", name(mount)),
-        )
-    })
-}
-
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
 /// Returns a note for each mount that is not compared in full.
 pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Found> {
@@ -509,20 +489,6 @@ mod tests {
             );
         }
         Ok(())
-    }
-
-    #[test]
-    fn an_earlier_peer_gets_no_container_that_writes_to_a_local_directory() {
-        for (from, flags, expected) in [
-            ("/srv/data", 0, "peer-outdated"),
-            ("/srv/data", property::READ_ONLY, "peer-unverified"),
-            ("/etc/passwd", 0, "peer-unverified"),
-            ("/run/app", 0, ""),
-        ] {
-            let mut tree = container(from, Path::new("/data"));
-            tree.mounts[1].flags = flags;
-            assert_eq!(codes(with_earlier_peer(&tree)).concat(), expected, "{from}");
-        }
     }
 
     #[test]

@@ -30,11 +30,6 @@ fn all(tree: &Tree) -> &[Xattr] {
     tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
 }
 
-/// Returns the path of the first node that has any.
-pub(crate) fn first_path(tree: &Tree) -> Option<&[u8]> {
-    all(tree).first().map(|xattr| &xattr.path[..])
-}
-
 /// Returns the paths of the directories and FIFOs, and `with_others` of all nodes. Those have only an SELinux context here.
 fn paths(tree: &Tree, with_others: bool) -> BTreeSet<&[u8]> {
     let can_have = |node: &&Node| {

@@ -116,8 +116,6 @@ pub struct Circumstances {
     pub unavailable: Option<String>,
     /// Whether its unit restricts the addresses of its clients.
     pub is_filtered: bool,
-    /// Whether the destination delivers datagrams.
-    pub forwards_udp: bool,
     /// The unicast addresses of this host.
     pub addresses: Vec<IpAddr>,
     /// The connections that earlier hosts forward to it, if any host does. They are in a scratch network namespace.
@@ -319,9 +317,6 @@ impl Lifter<'_> {
     /// The socket is not taken over, since its queue migrates.
     fn udp_port(&mut self, end: &InetSocketImage, is_v6_only: bool) {
         let (bound, object) = (end.own().ip().to_canonical(), format!("UDP {}", end.own()));
-        if !self.circumstances.forwards_udp {
-            return self.not_forwarded(object, "UDP needs pmig 0.9.0 on the destination");
-        }
         if self.circumstances.is_filtered {
             return self.not_forwarded(object, "its unit has IPAddressDeny=");
         }
