@@ -197,7 +197,7 @@ pub enum TrustCommand {
         #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
         port: u16,
     },
-    /// Revoke a node's certificates (run on the CA host)
+    /// Revoke a node's certificates, and end all invitations (run on the CA host)
     Revoke {
         /// Name of the node to revoke
         name: String,

@@ -2,6 +2,7 @@
 //! The cluster's certificate authority (CA). Whoever has its key controls membership.
 
 use crate::trust::invalid;
+use crate::trust::invitation::Invitation;
 use crate::trust::Trust;
 use crate::trust::TrustError;
 use crate::trust::ANY_NODE;
@@ -169,8 +170,10 @@ impl<'a> Authority<'a> {
     }
 
     /// Revokes all certificates of the node `name`. Other nodes reject it once they have the new revocation list.
+    /// All invitations end too: the node could join again with one.
     pub fn revoke(&self, name: &str) -> Result<(), TrustError> {
-        self.revoke_but(name, None)
+        self.revoke_but(name, None)?;
+        Invitation::withdraw_all(&self.trust)
     }
 
     /// Returns the member with this DER `certificate`, unless it is revoked.

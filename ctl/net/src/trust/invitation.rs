@@ -51,10 +51,21 @@ impl Invitation {
         };
         let mut all = Self::all(trust)?;
         all.push(new.clone());
-        let list = serde_json::to_vec(&SCHEMA.tag_all(&all));
-        let list = list.map_err(invalid("the list of invitations"))?;
-        trust.write(INVITATIONS, &list)?;
+        Self::keep(trust, &all)?;
         Ok(new)
+    }
+
+    /// Ends all invitations.
+    pub(crate) fn withdraw_all(trust: &Trust) -> Result<(), TrustError> {
+        Self::keep(trust, &[])
+    }
+
+    fn keep(trust: &Trust, all: &[Self]) -> Result<(), TrustError> {
+        let list = serde_json::to_vec(&SCHEMA.tag_all(all));
+        trust.write(
+            INVITATIONS,
+            &list.map_err(invalid("the list of invitations"))?,
+        )
     }
 
     /// Returns the unexpired invitations.

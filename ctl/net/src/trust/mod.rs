@@ -302,8 +302,16 @@ mod tests {
                 .write(name, &one.read(name).expect("read"))
                 .expect("written");
         }
-        assert!(authority.revoke("two").is_err());
+        let invitation =
+            invitation::Invitation::new(&one, std::time::Duration::from_secs(60)).expect("issued");
+        let is_open = || {
+            invitation::Invitation::find(&one, invitation.number)
+                .expect("read")
+                .is_some()
+        };
+        assert!(authority.revoke("two").is_err() && is_open());
         authority.revoke("one").expect("revoked");
+        assert!(!is_open());
         let list = one.revoked().expect("a list");
         assert!(!list.is_empty());
         let mut broken = list.clone();
