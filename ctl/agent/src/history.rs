@@ -97,7 +97,7 @@ impl HistoryRecord {
     }
 }
 
-/// A record with what its released encoding has no room for.
+/// A record with what its stored form has no room for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HistoryEntry {
     /// The migration.

@@ -127,7 +127,7 @@ impl CpuFacts {
     }
 }
 
-/// Flags on which no program depends. They are still sent, since earlier releases compare them.
+/// Flags on which no program depends.
 const HARMLESS: &[&str] = &[
     // Only speed.
     "erms",

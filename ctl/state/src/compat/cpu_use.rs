@@ -105,7 +105,7 @@ pub fn check_restored(
     // Its inode numbers are those of another host.
     let cache = Cache::default();
     let mut checker = Checker::new(tree, then, now, false, &cache);
-    // As in earlier releases, a checkpoint gets no benefit of the doubt if components move or vanish.
+    // A checkpoint gets no benefit of the doubt if components move or vanish.
     checker.may_overflow |= !then.is_prefix_of(now) && then.saves_more_on(now, u64::MAX);
     checker.run(tids)
 }

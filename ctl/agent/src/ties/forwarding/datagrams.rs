@@ -84,8 +84,7 @@ impl DatagramLink {
     ) -> io::Result<Self> {
         let record = lock(&outlet).record.clone();
         let call = Call::Datagrams(record.workload.clone());
-        protocol::ask(connection.as_mut(), record.id, call)
-            .map_err(|error| io::Error::other(format!("{error} (UDP needs pmig 0.9.0 there)")))?;
+        protocol::ask(connection.as_mut(), record.id, call)?;
         let mut input = connection.try_clone()?;
         input.set_read_timeout(None)?;
         let (sender, verdicts) = mpsc::channel();

@@ -11,7 +11,6 @@ use crate::ties::forwarding::datagrams;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
-use crate::ties::forwarding::protocol::GROUP_PROBE;
 use crate::workload_call;
 use pmig_host::workload::Workload;
 use pmig_net::transport::Connection;
@@ -206,7 +205,6 @@ impl Caller<'_> {
                 standby.iter().for_each(|own| standbys.insert(id, own));
                 start(self.table, id, workload, self.peer.clone(), &[])?
             }
-            (Call::End, None) if id == GROUP_PROBE => {}
             (_, None) => return Ok(Verdict::Unknown),
             (Call::End, Some(inlet)) => end(self.table, &inlet)?,
             (_, Some(inlet)) if !self.enter(&inlet)? => return Ok(Verdict::Unknown),

@@ -15,7 +15,6 @@ use crate::ties::forwarding::ports::PortKeeper;
 use crate::ties::forwarding::protocol;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
-use crate::ties::forwarding::protocol::GROUP_PROBE;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
@@ -132,7 +131,6 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
         record: record.clone(),
         control: None,
         datagrams: None,
-        compares_groups: false,
         forwarder: None,
         last_id: 0,
         is_retired: false,
@@ -227,8 +225,6 @@ struct Dispatcher {
     record: OutletRecord,
     control: Option<Box<dyn Connection>>,
     datagrams: Option<DatagramLink>,
-    /// Whether the new host has confirmed [`GROUP_PROBE`].
-    compares_groups: bool,
     /// That of the record's session, once it has a link thread.
     forwarder: Option<(MigrationId, Arc<Forwarder>)>,
     last_id: ChannelId,
@@ -393,9 +389,11 @@ impl Dispatcher {
             endpoint: endpoint.clone(),
             user,
         };
-        let call = match self.group_of(endpoint)? {
-            Some(group) => Call::OpenUnix(self.last_id, client, group),
-            None => Call::Open(self.last_id, client),
+        let call = match endpoint {
+            Endpoint::Unix { peer_ids, .. } => {
+                Call::OpenUnix(self.last_id, client, ClientGroup::of(peer_ids[1])?)
+            }
+            _ => Call::Open(self.last_id, client),
         };
         let verdict = self.ask(session, call)?;
         if verdict == Verdict::Done {
@@ -422,24 +420,6 @@ impl Dispatcher {
         self.datagrams = verdict.is_ok().then_some(link);
         // Another offer might deliver it twice.
         Ok(verdict.unwrap_or_else(|error| Verdict::Refused(error.to_string())))
-    }
-
-    /// Returns the group of a unix client, if the new host can compare it.
-    fn group_of(&mut self, endpoint: &Endpoint) -> io::Result<Option<ClientGroup>> {
-        let Endpoint::Unix { peer_ids, .. } = endpoint else {
-            return Ok(None);
-        };
-        // A new connection may reach another release.
-        if !self.compares_groups || self.control.is_none() {
-            self.compares_groups = self.ask(GROUP_PROBE, Call::End)? == Verdict::Done;
-        }
-        if !self.compares_groups {
-            let text =
-                "the GIDs of clients are not compared by name until that host has pmig 0.8.0";
-            self.record.report(&self.host.table.failures, text);
-            return Ok(None);
-        }
-        ClientGroup::of(peer_ids[1]).map(Some)
     }
 
     /// Returns an outlet without ports for the host that the workload has moved on to.

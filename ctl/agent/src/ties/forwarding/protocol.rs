@@ -18,10 +18,6 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::io;
 
-/// No session has this ID. A host that knows [`Call::OpenUnix`] answers [`Call::End`] for it with [`Verdict::Done`].
-/// Release 0.7.0 answers [`Verdict::Unknown`], and would hang up on that call.
-pub(super) const GROUP_PROBE: MigrationId = MigrationId::from_bytes(1u128.to_be_bytes());
-
 /// A request about one session.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
@@ -33,11 +29,11 @@ pub(super) enum Call {
     Open(ChannelId, Client),
     /// End its forwarder.
     End,
-    /// [`Self::Open`] for a unix client. See [`GROUP_PROBE`].
+    /// [`Self::Open`] for a unix client.
     OpenUnix(ChannelId, Client, ClientGroup),
-    /// Use this connection for [datagrams](super::datagrams). It needs no session. Releases before 0.9.0 hang up.
+    /// Use this connection for [datagrams](super::datagrams). It needs no session.
     Datagrams(WorkloadId),
-    /// Keep a [standby](super::standby) for the migration of this ID until the next call. Releases before 0.17.0 hang up.
+    /// Keep a [standby](super::standby) for the migration of this ID until the next call.
     Standby,
 }
 
