@@ -66,6 +66,8 @@ def migrations() -> None:
     for code, setup, prefix in (
         ("packet-leaves", "s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)", ""),
         ("overlay-moves", f"assert os.system('{overlay}') == 0", "unshare --mount"),
+        ("setting-stays", "pass", "systemd-run --quiet --scope -p IPAddressDeny=any"),
+        ("setting-stays", "pass", "systemd-run --quiet --scope -p DevicePolicy=closed"),
         # With a namespace of its own it cannot visit.
         ("directory-stays", f"os.chdir('{WORK}')", "unshare --ipc"),
     ):

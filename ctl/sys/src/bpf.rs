@@ -67,13 +67,32 @@ pub fn open(id: u32) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
-/// Returns the number of effective `BPF_CGROUP_DEVICE` programs of a cgroup, given its directory.
-pub fn device_filters(cgroup: BorrowedFd<'_>) -> io::Result<u32> {
-    /// `BPF_CGROUP_DEVICE` and `BPF_F_QUERY_EFFECTIVE` of include/uapi/linux/bpf.h
-    const DEVICE: u32 = 6;
+/// What a program of a cgroup filters, as in `enum bpf_attach_type` of include/uapi/linux/bpf.h.
+#[derive(Clone, Copy, Debug)]
+pub enum CgroupHook {
+    /// Packets to its sockets.
+    Ingress = 0,
+    /// Packets from its sockets.
+    Egress = 1,
+    /// Access to devices.
+    Device = 6,
+}
+
+/// Returns the number of effective programs of a cgroup, given its directory.
+pub fn cgroup_programs(cgroup: BorrowedFd<'_>, hook: CgroupHook) -> io::Result<u32> {
+    /// `BPF_F_QUERY_EFFECTIVE`
     const EFFECTIVE: u32 = 1;
     // The kernel writes `prog_cnt` to the seventh word, and no IDs because `prog_ids` is null.
-    let mut attributes = [cgroup.as_raw_fd() as u32, DEVICE, EFFECTIVE, 0, 0, 0, 0, 0];
+    let mut attributes = [
+        cgroup.as_raw_fd() as u32,
+        hook as u32,
+        EFFECTIVE,
+        0,
+        0,
+        0,
+        0,
+        0,
+    ];
     // SAFETY: the attributes contain no pointers.
     unsafe { bpf(PROG_QUERY, &mut attributes) }?;
     let [.., count, _] = attributes;

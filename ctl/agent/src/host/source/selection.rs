@@ -36,6 +36,7 @@ use pmig_state::image::data;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts;
+use pmig_state::resources::cgroup::filters::lost_filters;
 use pmig_state::resources::homefs;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts;
@@ -229,6 +230,7 @@ impl HostMachine {
                 selector.found.extend(forwarding.lift(&mut tree, false)?);
             }
             drop((view, still.take()));
+            selector.found.extend(lost_filters(&tree));
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();

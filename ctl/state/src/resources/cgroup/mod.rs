@@ -5,7 +5,7 @@
 
 pub mod capture;
 pub mod codec;
-mod device_filter;
+pub mod filters;
 pub mod prepare;
 pub mod resource;
 pub mod restore;

@@ -6,7 +6,7 @@ use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
 use crate::error::io;
 use crate::resources::cgroup;
-use crate::resources::cgroup::device_filter;
+use crate::resources::cgroup::filters;
 use crate::resources::cgroup::restore::CgroupSubtree;
 use crate::undo_log::UndoLog;
 use crate::vessels::restore_plan::RestorePlan;
@@ -82,7 +82,7 @@ fn obstacles(tree: &Tree, _: &RestorePlan, found: &mut Vec<Found>) {
     }));
     // A supervisor recreates the device filter of its service or container.
     if tree.has_other_root() && tree.services.is_empty() && tree.container.is_none() {
-        found.extend(device_filter::device_filter_obstacles(tree));
+        found.extend(filters::device_filter_obstacles(tree));
     }
 }
 
