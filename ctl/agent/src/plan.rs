@@ -159,6 +159,7 @@ impl Plan {
     pub(crate) fn survey_options(&self) -> SurveyOptions {
         SurveyOptions {
             home: self.home(),
+            requested_home: self.request.home,
             copy_dirs: self.request.copy_dirs.clone(),
             without_view: self.request.without_view || self.request.is_by_ssh(),
             is_checkpoint: self.is_checkpoint(),

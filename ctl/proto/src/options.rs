@@ -40,6 +40,8 @@ impl HomeMode {
 pub struct SurveyOptions {
     /// What happens to ties.
     pub home: HomeMode,
+    /// What the request says about that. It differs over ssh, which carries no tie.
+    pub requested_home: HomeMode,
     /// Directories whose trees are copied, beside the working directories. The paths are absolute.
     pub copy_dirs: Vec<PathBuf>,
     /// The processes get no view of this host: the request says so, or the destination is reached by ssh.

@@ -214,14 +214,6 @@ impl Place<'_> {
         if let Some(busy) = busy.filter(|_| !self.must_tell(&failures)) {
             return busy.clone();
         }
-        // A drain then offers the members of its group one by one.
-        let is_group_too_new = !self.plan.request.companions.is_empty()
-            && failures
-                .values()
-                .all(|one| one.code == FailureCode::PeerVersion);
-        if let Some(failure) = failures.values().next().filter(|_| is_group_too_new) {
-            return failure.clone();
-        }
         let untried = nodes
             .iter()
             .filter(|node| (self.may_use)(node) && !failures.contains_key(&node.name));

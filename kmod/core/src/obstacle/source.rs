@@ -231,7 +231,7 @@ obstacles! {
         "let the process emigrate instead, with --home=never";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts",
-        "install pmig-relay beside pmigctl or in /usr/libexec/pmig , or use --home=never";
+        "install pmig-relay beside pmigctl or in /usr/libexec/pmig, or use --home=never";
     RELAY_BUSY, Refusal, Source, "F5", "relay-busy",
         "a file or socket that is relayed from the home node is busy: {object}",
         "try again in a moment";

@@ -59,7 +59,11 @@ pub(crate) fn inspect(
     let look = || {
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
         let policy = agent.options.config.read()?.peer(&peer);
-        let (_, survey) = receive_offer(&link, &policy)?;
+        let (_, survey) = receive_offer(
+            &link,
+            &policy,
+            survey_limit(&policy).min(agent.options.step_limit),
+        )?;
         policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
         obstacles.extend(judge(agent, &policy, &survey, &source)?.1);
@@ -131,12 +135,12 @@ fn survey_limit(policy: &PeerPolicy) -> Duration {
 }
 
 /// Receives the first offer and its records.
-fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
-    take_offer(
-        link,
-        &receive_after_queries(link, policy, survey_limit(policy))?,
-        policy,
-    )
+fn receive_offer(
+    link: &Link,
+    policy: &PeerPolicy,
+    limit: Duration,
+) -> Result<(Offer, Survey), Failure> {
+    take_offer(link, &receive_after_queries(link, policy, limit)?, policy)
 }
 
 /// Answers requests for the time and the accounts, and returns the first other message.
@@ -184,7 +188,7 @@ impl DestinationRun<'_> {
     pub(super) fn negotiate(&mut self) -> Result<Survey, Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Negotiate, |_| {
-            let (offer, survey) = receive_offer(link, self.policy)?;
+            let (offer, survey) = receive_offer(link, self.policy, survey_limit(self.policy))?;
             let registry = &agent.registry;
             registry.wait_for_rollback(Role::Destination, offer.pid);
             registry.set_pid(migration, Role::Destination, offer.pid);

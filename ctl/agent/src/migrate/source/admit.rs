@@ -2,6 +2,7 @@
 //! The source's `negotiate` and `admit` phases.
 
 use crate::agent::Agent;
+use crate::host::common::first_pid;
 use crate::migrate::container_image;
 use crate::migrate::private_copies;
 use crate::migrate::source::Admitted;
@@ -49,6 +50,10 @@ impl SourceRun<'_> {
         let (agent, cancel, address) = (self.agent, self.cancel, &self.address);
         self.phases.run(Phase::Negotiate, |phases| {
             agent.machine.require(&plan.request.target)?;
+            // It may take longer than the destination would wait.
+            agent
+                .postcopy_table
+                .finish(agent, first_pid(&plan.request.target)?, cancel)?;
             let lost = pmig_proto::system_error("the connection");
             let hello = Hello {
                 facts: agent.machine.facts()?,
@@ -87,12 +92,6 @@ impl SourceRun<'_> {
         let (agent, link) = (self.agent, &peer.link);
         self.phases.run(Phase::Admit, |_| {
             let mut survey = self.group.survey(|| survey_target(agent, &plan))?;
-            while agent
-                .postcopy_table
-                .finish(agent, survey.pid, self.cancel)?
-            {
-                survey = survey_target(agent, &plan)?;
-            }
             agent
                 .registry
                 .set_pid(self.migration, Role::Source, survey.pid);

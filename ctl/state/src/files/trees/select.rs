@@ -150,7 +150,7 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &SurveyOptions) -> V
         }
         // Open files on tmpfs are copied in any case, and are no tie. So the closed ones beside them go along.
         let goes_along = || {
-            options.home != HomeMode::Never
+            options.requested_home != HomeMode::Never
                 && selection.objection(path, Origin::Working).is_none()
                 && is_on_tmpfs(path)
         };

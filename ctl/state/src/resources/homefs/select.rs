@@ -48,7 +48,8 @@ pub fn select(
 ) -> Result<Vec<Found>, CaptureError> {
     let mut found = choose(tree, copies_files, options)?;
     // These ask for the destination's files.
-    let emigrates = copies_files || matches!(options.home, HomeMode::Never | HomeMode::Sever);
+    let emigrates =
+        copies_files || matches!(options.requested_home, HomeMode::Never | HomeMode::Sever);
     if (options.is_checkpoint || !emigrates) && capture::is_severed(tree)? {
         found.push(Found::process(&source::SERVED_SEVERED));
     }
