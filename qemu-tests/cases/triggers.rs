@@ -41,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .timeout(600),
         Case::new(
-            "t20_user_service: a service that a user's systemd would restart is refused",
+            "t20_user_service: a service that a user's systemd would restart is refused where that does not run",
             user_service,
         )
         .thorough()
@@ -300,7 +300,7 @@ fn user_service(cluster: &Cluster) -> Result<()> {
     let output = agents.pmigctl(0, &format!("explain {}", start("no")?))?;
     ensure!(output.success(), "{output}");
     let migrate = format!("migrate --json {} node2", start("always")?);
-    refuses_to(&agents, &migrate, "user-service")?;
+    refuses_to(&agents, &migrate, "service-condition")?;
     node1.run_ok_within(120, "systemctl stop user@1000.service")?;
     Ok(())
 }

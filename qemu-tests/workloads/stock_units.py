@@ -151,18 +151,30 @@ def postgres() -> None:
     run(0, f"test $(systemctl is-enabled {unit}) = enabled-runtime && systemctl disable postgresql && systemctl stop {unit} && pg_dropcluster 17 main")
 
 
-def of_a_user() -> None:
-    """The next start of the user's manager would start a second copy."""
-    path, control = "/etc/systemd/user/private.service", "runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 systemctl --user"
-    daemon = ["Type=forking", "GuessMainPID=no", f"ExecStart=/usr/bin/setsid --fork {SLEEPER}"]
-    write(0, path, "[Service]", *daemon, "[Install]", "WantedBy=default.target")
-    run(0, f"systemctl start user@1000 && {control} enable --now private")
-    pid = run(0, f"cat /sys/fs/cgroup$({control} show --value -p ControlGroup private)/cgroup.procs")
-    assert refusals(pid)["user-service"] == "private.service (WantedBy=)"
-    code, text = ask("run", 0, f"pmigctl checkpoint --stop {pid} /var/tmp/private.pmig")
-    assert code == 4 and "user-service" in text, (code, text)
-    run(0, f"{control} disable private && pmigctl migrate --dry-run {pid} node2 && {control} stop private && rm {path}")
+def next_start() -> None:
+    """Only a restart on the destination would show these."""
+    unit, own, key = "later.service", "/etc/systemd/system/later.service", "/etc/security/later.key"
+    write(0, own, "[Service]", "ExecCondition=/usr/bin/test -e /run/permit", f"ExecStart={SLEEPER}", f"LoadCredential=key:{key}", "LimitNOFILE=999")
+    for host in (0, 1):
+        write(host, key, f"of-{host}")
+    run(0, f"touch /run/permit && systemctl start {unit}")
+    assert f"systemd gives it {key}, which differs" in refusals(unit)["service-differs"]
+    write(1, key, "of-0")
+
+    defaults = "/etc/systemd/system.conf.d/later.conf"
+    write(1, defaults, "[Manager]", "DefaultTimeoutStopSec=5")
+    assert "DefaultTimeoutStopSec=" in refusals(unit)["service-differs"]
+    write(1, defaults, "[Manager]", "DefaultLimitNOFILE=2000")
+
+    code, text = ask("run", 0, f"pmigctl migrate {unit} node2")
+    assert code != 0 and "ExecCondition=" in text, (code, text)
+    run(1, f"! systemctl is-active {unit} && touch /run/permit")
+    run(0, f"systemctl is-active {unit} && pmigctl migrate {unit} node2")
+    run(1, f"systemctl restart {unit} && grep -x of-0 /run/credentials/{unit}/key && systemctl stop {unit}")
+    for host in (0, 1):
+        run(host, f"rm -f /run/permit {own} {key} {defaults}")
+    run(0, f"pmigctl set-aside --forget {unit}")
 
 
 if __name__ == "__main__":
-    main({"generated": generated, "transient": transient, "refused": refused, "pulled_in": pulled_in, "postgres": postgres, "of_a_user": of_a_user})
+    main({"generated": generated, "transient": transient, "refused": refused, "pulled_in": pulled_in, "postgres": postgres, "next_start": next_start})

@@ -48,6 +48,7 @@ use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::manager;
+use pmig_runtime::systemd::manager::Manager;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
@@ -56,7 +57,12 @@ use std::path::PathBuf;
 pub fn of_service(unit: &str, pids: &[u32], overrides: &Overrides) -> io::Result<Discovery> {
     on_host(|host| {
         let processes = Processes::gather(pids, Some(unit), &overrides.group, &host.mounts)?;
-        let query = |unit: &str| manager::properties(Some(unit), service::PROPERTIES);
+        let query = |unit: &str| {
+            let mut found = manager::properties(Some(unit), service::PROPERTIES)?;
+            let home = Manager::of(unit).home()?;
+            found.extend(home.map(|home| (service::HOME.into(), home.display().to_string())));
+            Ok(found)
+        };
         manager::with_one_connection(|| {
             workloads::service(host, &processes, unit, query, overrides)
         })

@@ -6,6 +6,7 @@ use crate::layout::Class;
 use crate::mounts::Mounts;
 use pmig_host::process;
 use pmig_host::process_tree;
+use pmig_host::unit_name;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::cgroup;
@@ -24,7 +25,7 @@ use std::path::PathBuf;
 pub(crate) struct Process {
     pub(crate) pid: u32,
     pub(crate) name: String,
-    /// Its system service.
+    /// Its service.
     pub(crate) unit: Option<String>,
     pub(crate) uid: u32,
     pub(crate) gids: Vec<u32>,
@@ -98,7 +99,8 @@ fn read(pid: u32, view: Option<&Mounts>, host: &Mounts) -> io::Result<Process> {
         name: field("Name:").into(),
         unit: unit
             .filter(|name| name.ends_with(".service") && !name.starts_with("user@"))
-            .map(Into::into),
+            .map(Into::into)
+            .or_else(|| Some(unit_name::user_service(&group)?.0)),
         uid: *procfs::numbers(field("Uid:"))
             .get(1)
             .ok_or(io::ErrorKind::InvalidData)?,

@@ -217,6 +217,36 @@ pub(crate) fn web_server() -> Fixture {
 
 #[test]
 #[ignore = "needs root"]
+fn a_service_of_a_user_takes_neither_his_home_nor_what_is_not_his() {
+    let (mut host, unit) = (Fixture::new(), "user@1000/notes.service");
+    let fragment = "/home/ann/.config/systemd/user/notes.service";
+    host.create(0, "/var/lib/other/table");
+    host.create(1000, "/home/ann/ /home/ann/letter /home/ann/count /home/ann/.local/state/db/ /home/ann/.local/share/notes/");
+    host.create(1000, fragment);
+    let settings = [
+        ("Home", "/home/ann"),
+        ("FragmentPath", fragment),
+        ("WorkingDirectory", "!/home/ann"),
+        ("StateDirectory", "db"),
+        ("ReadWritePaths", "/var/lib/other"),
+    ];
+    host.start(unit, &[1000], &settings).written = paths("/home/ann/count");
+    let found = host.discover(unit);
+    let items = found.workload.items.iter();
+    let (doubtful, certain): (Vec<_>, Vec<_>) = items.partition(|item| item.doubt.is_some());
+    let [doubtful, certain] =
+        [doubtful, certain].map(|items| Vec::from_iter(items.iter().map(|item| item.path.clone())));
+    assert_eq!(doubtful, paths("/var/lib/other"));
+    assert_eq!(
+        certain,
+        paths(&format!(
+            "{fragment} /home/ann/.local/share/notes /home/ann/.local/state/db /home/ann/count"
+        ))
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_service_takes_what_its_packages_and_configuration_name() {
     let host = web_server();
     host.create(0, "/srv/site/index /srv/old/index /etc/ssl/private/site.key /etc/ssl/certs/ca-certificates.crt");

@@ -3,6 +3,7 @@
 
 use crate::found::Found;
 use crate::process_tree;
+use crate::unit_name;
 use nix::unistd::getsid;
 use pmig_core::obstacle::selection;
 use pmig_proto::Target;
@@ -261,9 +262,10 @@ fn is_selected(target: &Target, pid: u32) -> io::Result<bool> {
             stat.and_then(|stat| stat.session()) == Some(*session)
         }
         Target::Cgroup(path) => own_cgroup()?.is_some_and(|own| process_tree::is_below(&own, path)),
-        Target::Unit(name) => {
-            own_cgroup()?.is_some_and(|own| own.split('/').any(|part| part == name))
-        }
+        Target::Unit(name) => own_cgroup()?.is_some_and(|cgroup| {
+            cgroup.split('/').any(|part| part == name)
+                || unit_name::user_service(&cgroup).is_some_and(|(service, _)| service == *name)
+        }),
         Target::Process(_) | Target::Container(_) => false,
     })
 }
@@ -313,7 +315,7 @@ pub fn narrowed(target: &Target) -> io::Result<Target> {
         let mut ancestors = Path::new(&path).ancestors();
         all.extend(
             ancestors
-                .find(|own| own.ends_with(name))
+                .find(|own| own.ends_with(unit_name::local(name)))
                 .map(Path::to_owned),
         );
     }

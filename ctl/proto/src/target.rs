@@ -15,7 +15,7 @@ pub enum Target {
     Session(u32),
     /// All processes in or below a cgroup (v2), written as in `/proc/PID/cgroup`.
     Cgroup(String),
-    /// All processes of a systemd unit.
+    /// All processes of a systemd unit. `user@UID/NAME` is a service of that user's manager.
     Unit(String),
     /// The processes of a container, by `NAME` or `ENGINE/NAME`.
     Container(String),
@@ -38,14 +38,15 @@ impl FromStr for Target {
             Ok(0) | Err(_) => Err(wrong()),
             Ok(number) => Ok(number),
         };
+        let is_unit = |name: &str| name.matches('/').count() <= name.starts_with("user@").into();
         match text.split_once(':') {
             Some(("session", id)) => Ok(Self::Session(number(id)?)),
             Some(("cgroup", path)) if path.starts_with('/') => Ok(Self::Cgroup(path.to_owned())),
-            Some(("unit", name)) if !name.is_empty() && !name.contains('/') => {
+            Some(("unit", name)) if !name.is_empty() && is_unit(name) => {
                 Ok(Self::Unit(name.to_owned()))
             }
             Some(("container", name)) if !name.is_empty() => Ok(Self::Container(name.to_owned())),
-            None if UNITS.iter().any(|ending| text.ends_with(ending)) && !text.contains('/') => {
+            None if UNITS.iter().any(|ending| text.ends_with(ending)) && is_unit(text) => {
                 Ok(Self::Unit(text.to_owned()))
             }
             None => Ok(Self::Process(number(text)?)),

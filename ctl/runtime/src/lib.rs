@@ -4,6 +4,7 @@
 
 // Each paragraph is a floor, which imports only from those before it.
 pub mod container;
+
 pub mod systemd;
 
 pub mod bwrap;

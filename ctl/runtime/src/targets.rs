@@ -8,6 +8,7 @@ use crate::engines::Dispatch;
 use crate::podman::cli::Podman;
 use crate::podman::rootless;
 use crate::podman::unit;
+use crate::systemd::manager::Manager;
 use crate::systemd::service;
 use nix::unistd::geteuid;
 use pmig_core::obstacle::unit::NO_SUCH_UNIT;
@@ -25,7 +26,11 @@ pub fn try_settled(target: &Target) -> io::Result<Target> {
     let found = match target {
         // An error comes again when the roots are looked up.
         Target::Container(name) => find_init(name).ok().flatten(),
-        Target::Unit(name) if name.ends_with(".service") && service::is_managed() => {
+        Target::Unit(name)
+            if name.ends_with(".service")
+                && service::is_managed()
+                && Manager::of(name).is_running() =>
+        {
             unit::init_of(name)?
         }
         Target::Process(pid) => bwrap::engine::init_below(*pid)?,
@@ -48,15 +53,17 @@ pub fn no_processes(target: &Target) -> Failure {
     let failure = |text| Failure::new(FailureCode::NoSuchProcess, text);
     let state = match target {
         // Unlike the manager's private socket, it serves every user.
-        Target::Unit(name) if service::is_managed() => command::run(&[
-            "systemctl",
-            "show",
-            "--value",
-            "--property=LoadState",
-            "--",
-            name,
-        ])
-        .map(|state| (name, state)),
+        Target::Unit(name) if service::is_managed() && Manager::of(name) == Manager::System => {
+            command::run(&[
+                "systemctl",
+                "show",
+                "--value",
+                "--property=LoadState",
+                "--",
+                name,
+            ])
+            .map(|state| (name, state))
+        }
         Target::Process(pid) => return failure(format!("there is no process {pid}")),
         _ => return failure(format!("{target} has no processes")),
     };

@@ -133,7 +133,7 @@ impl Workloads {
         // The standby's drop-in makes systemd read the files of a unit that it knows.
         if let Some(unit) = self.live_unit(&switchover.workload) {
             if word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded" {
-                Manager::System.reload()?.wait()?;
+                Manager::of(unit).reload()?.wait()?;
             }
         }
         Ok(())

@@ -220,8 +220,8 @@ impl Workloads {
         if let Some(service) = self.live_unit(&workload) {
             fence::refresh(service)?;
             let mut triggers = units(&workload).skip(1);
-            triggers.try_for_each(|(trigger, _)| Manager::System.stop(trigger))?;
-            Manager::System.stop(service)?;
+            triggers.try_for_each(|(trigger, _)| Manager::of(service).stop(trigger))?;
+            Manager::of(service).stop(service)?;
         }
         let items = guard
             .0

@@ -12,6 +12,7 @@ use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::fence::FENCES;
+use pmig_runtime::systemd::manager::Manager;
 use pmig_runtime::systemd::service::is_managed;
 use std::io;
 use std::path::Path;
@@ -114,10 +115,9 @@ impl Workloads {
 
     /// Returns the workload's service, if a running systemd reads these fences.
     pub(crate) fn live_unit<'a>(&self, workload: &'a Workload) -> Option<&'a str> {
-        workload
-            .unit
-            .as_deref()
-            .filter(|_| self.fences == Path::new(FENCES) && is_managed())
+        workload.unit.as_deref().filter(|unit| {
+            self.fences == Path::new(FENCES) && is_managed() && Manager::of(unit).is_running()
+        })
     }
 
     /// Returns the units that must be enabled or disabled for `workload`, and whether they are enabled now.

@@ -12,7 +12,6 @@ use pmig_host::workload::Workload;
 use pmig_proto::Role;
 use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
-use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
@@ -90,7 +89,7 @@ impl Workloads {
             }
         }
         if !known.toggled.is_empty() {
-            nix::unistd::syncfs(File::open("/etc/systemd/system")?)?;
+            fence::sync_enabling(name)?;
         }
         for entry in self.store().entries()? {
             // An engine's adapter sets files aside without a lineage.

@@ -29,8 +29,16 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_units.py postgres",
         ).spoils(),
         scenario(
-            "enabled_user_service_is_refused: its manager would start a second copy",
-            "stock_units.py of_a_user",
+            "next_start_would_differ_is_refused: a credential from a host file, a default of system.conf, ExecCondition=",
+            "stock_units.py next_start",
         ),
+        scenario(
+            "user_service_moves_as_its_unit: a reboot of its old host starts no second copy, and it comes back",
+            "stock_user_units.py maintenance",
+        ).timeout(900).spoils(),
+        scenario(
+            "user_service_is_fenced_by_its_checkpoint: and is restored into its unit",
+            "stock_user_units.py checkpoint",
+        ).spoils(),
     ]
 }

@@ -9,11 +9,13 @@ use crate::membership::candidates::workload_cgroup;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree::is_below;
 use pmig_host::process_tree::lineage;
+use pmig_host::unit_name;
 use pmig_proto::Target;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Properties;
 use pmig_runtime::systemd::service;
+use pmig_runtime::systemd::service::Service;
 use std::collections::HashSet;
 use std::io;
 
@@ -86,6 +88,22 @@ pub fn links(member: &Target, config: &Config) -> io::Result<Vec<String>> {
 
 /// Returns the service whose main process is `root`. One that is still starting counts, so that it holds the others back.
 fn service_of(root: &ProcessFacts) -> io::Result<Option<Member>> {
+    if let Some((_, cgroup)) = unit_name::user_service(&root.cgroup) {
+        // A user's manager that does not answer must not end the drain. The check of the process as a job reports it.
+        let found = service::among(&[root.pid]).unwrap_or_else(|error| {
+            tracing::warn!(%error, pid = root.pid, "cannot tell whether it is a service");
+            Vec::new()
+        });
+        let Some(Service { name, .. }) = found.into_iter().next() else {
+            return Ok(None);
+        };
+        return Ok(main_process(&name)?.map(|_| Member {
+            target: Target::Unit(name.clone()),
+            name,
+            pid: root.pid,
+            cgroup: cgroup.to_owned(),
+        }));
+    }
     let cgroup = workload_cgroup(&root.cgroup).filter(|_| service::is_managed());
     let Some((cgroup, unit)) = cgroup.zip(service::name_of(&root.cgroup)) else {
         return Ok(None);

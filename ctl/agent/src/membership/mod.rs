@@ -16,6 +16,7 @@ use pmig_host::addresses;
 use pmig_host::process::cgroup_of;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
+use pmig_host::unit_name;
 use pmig_proto::Target;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::compose;
@@ -78,7 +79,10 @@ impl Search {
             _ => targets::roots(target)?,
         };
         let cgroup = roots.first().map(|pid| cgroup_of(*pid)).transpose()?;
-        let Some(cgroup) = cgroup.as_deref().and_then(candidates::workload_cgroup) else {
+        // A user's service is no candidate, since he could stall each search. It is a member only if it is named.
+        let Some(cgroup) = cgroup.as_deref().and_then(|cgroup| {
+            candidates::workload_cgroup(cgroup).or_else(|| Some(unit_name::user_service(cgroup)?.1))
+        }) else {
             return Ok(false);
         };
         if self.has(cgroup) {

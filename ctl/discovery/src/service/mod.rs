@@ -5,6 +5,7 @@ pub(crate) mod configuration;
 mod logins;
 mod logs;
 mod packages;
+mod user;
 
 use crate::claim::Claim;
 use crate::claim::Sign;
@@ -23,8 +24,10 @@ use crate::layout::Class;
 use crate::mentions::paths_in;
 use crate::processes::Process;
 use pmig_host::logs::Log;
+use pmig_host::unit_name;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Properties;
+use pmig_runtime::systemd::paths::DIRECTORIES;
 use std::collections::BTreeSet;
 use std::fs::Metadata;
 use std::io;
@@ -37,6 +40,8 @@ pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
     Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
     LogsDirectory,Conditions,Asserts,ImportCredential,After";
+/// Among the properties of a user's service: his home.
+pub(crate) const HOME: &str = "Home";
 const NOBODY: u32 = 65534;
 /// Where accounts own directories, and how deep to look for them.
 #[rustfmt::skip]
@@ -96,7 +101,7 @@ impl Service<'_> {
 
     /// Returns the name without instance and type.
     fn prefix(&self) -> &str {
-        self.unit
+        unit_name::local(self.unit)
             .trim_end_matches(".service")
             .split('@')
             .next()
@@ -104,7 +109,9 @@ impl Service<'_> {
     }
 
     fn instance(&self) -> Option<&str> {
-        let (_, instance) = self.unit.trim_end_matches(".service").split_once('@')?;
+        let (_, instance) = unit_name::local(self.unit)
+            .trim_end_matches(".service")
+            .split_once('@')?;
         // `-` is the default instance.
         (instance != "-").then_some(instance)
     }
@@ -185,12 +192,15 @@ impl Service<'_> {
             named_accounts: BTreeSet::new(),
         };
         let packages = search.packages()?;
+        search.user_directories()?;
         search.unit()?;
         search.open_files()?;
         search.accounts()?;
         search.logins()?;
+        let mut logs = search.logs()?;
+        search.confine_to_user(&mut logs)?;
         Ok(Findings {
-            logs: search.logs()?,
+            logs,
             claims: search.claims,
             packages,
             family: search.family.into_iter().map(Into::into).collect(),
@@ -229,7 +239,7 @@ impl<'a> Search<'a> {
             self.claims.extend(Claim::remote(self.host, path)?);
             return Ok(None);
         };
-        match classify(&target.path) {
+        match self.service.classify(&target.path) {
             Class::Data => {}
             Class::Communal | Class::Temporary
                 if matches!(sign, Sign::Named | Sign::Declared)
@@ -248,7 +258,7 @@ impl<'a> Search<'a> {
 
     /// Claims a directory that all instances of a template have in common, or the instance's part if it has one.
     fn claim_common(&mut self, path: &Path, sign: Sign, reason: &str) -> io::Result<()> {
-        if classify(path) == Class::Parent {
+        if self.service.classify(path) == Class::Parent {
             return Ok(());
         }
         let mut parts = Vec::new();
@@ -323,6 +333,7 @@ impl<'a> Search<'a> {
             !name_of(Path::new(path)).contains("pmig") && !path.contains("/service.d/")
         });
         let triggers: Vec<String> = words("TriggeredBy")
+            .map(unit_name::local)
             .filter_map(|name| {
                 let (stem, kind) = name.rsplit_once('.')?;
                 let template = stem.split_inclusive('@').next()?;
@@ -334,29 +345,24 @@ impl<'a> Search<'a> {
             })
             .flatten()
             .collect();
+        let units = match service.home() {
+            Some(home) => home.join(".config/systemd/user"),
+            None => "/etc/systemd/system".into(),
+        };
         for file in words("FragmentPath")
             .chain(words("SourcePath"))
             .chain(triggers.iter().map(String::as_str))
             .chain(drop_ins)
         {
-            self.claim(
-                &Path::new("/etc/systemd/system").join(file),
-                Sign::Read,
-                "its unit",
-            )?;
+            self.claim(&units.join(file), Sign::Read, "its unit")?;
         }
         // With `DynamicUser=`, these are symlinks into `private`.
-        for (setting, base) in [
-            ("StateDirectory", "/var/lib"),
-            ("CacheDirectory", "/var/cache"),
-            ("ConfigurationDirectory", "/etc"),
-        ] {
+        for (setting, of_system, in_home) in DIRECTORIES {
+            let base = service
+                .home()
+                .map_or(of_system.into(), |home| home.join(in_home));
             for name in words(setting) {
-                self.claim_common(
-                    &Path::new(base).join(name),
-                    Sign::Declared,
-                    &format!("{setting}="),
-                )?;
+                self.claim_common(&base.join(name), Sign::Declared, &format!("{setting}="))?;
             }
         }
         for (setting, sign) in [
@@ -446,7 +452,7 @@ impl<'a> Search<'a> {
         for file in processes.iter().flat_map(|process| &process.written) {
             match file.parent() {
                 Some(parent) if directories.contains(parent) => {}
-                Some(parent) if classify(parent) == Class::Data => {
+                Some(parent) if self.service.classify(parent) == Class::Data => {
                     // A FIFO may be another service's.
                     if self.host.resolve(file)?.is_some() {
                         directories.insert(parent);

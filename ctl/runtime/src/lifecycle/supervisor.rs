@@ -11,12 +11,12 @@ use crate::engines::Dispatch;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::obstacles::triggers;
-use crate::systemd::obstacles::user_service;
 use crate::systemd::service;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_host::process;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -166,8 +166,7 @@ pub(crate) fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
     let mut services = BTreeSet::new();
     for pid in session(pid)?.into_iter().chain([pid]) {
         let cgroup = process::cgroup_of(pid)?;
-        let system_service = || Some((Manager::System, service::name_of(&cgroup)?.to_owned()));
-        services.extend(user_service(&cgroup).or_else(system_service));
+        services.extend(service::innermost(&cgroup).map(|name| (Manager::of(&name), name)));
         let invoker = invoker(pid, &view::on_host(Path::new(INVOCATIONS)))?;
         services.extend(invoker.map(|name| (Manager::System, name)));
     }
@@ -203,7 +202,10 @@ fn restarting_services(container: &ContainerImage, monitor: u32) -> io::Result<V
         if word(&unit, "Restart") != "no" {
             let name = match manager {
                 Manager::System => name,
-                Manager::User(uid) => format!("{name} (systemctl --user, as UID {uid})"),
+                Manager::User(uid) => format!(
+                    "{} (systemctl --user, as UID {uid})",
+                    unit_name::local(&name)
+                ),
             };
             found.push(Found::new(&source::CONTAINER_SUPERVISED, name));
         }

@@ -8,9 +8,9 @@ use crate::container::account::Account;
 use crate::container::http;
 use crate::container::json::list;
 use crate::container::json::text;
-use crate::podman::cli;
 use crate::podman::cli::Podman;
 use crate::podman::container;
+use crate::systemd::login;
 use nix::sched::CloneFlags;
 use nix::sys::signal::killpg;
 use nix::sys::signal::Signal;
@@ -42,8 +42,6 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// logind has a file here for each user whose service manager outlives his sessions.
-const LINGERING: &str = "/var/lib/systemd/linger";
 /// How often the socket of a starting service is tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -101,16 +99,13 @@ pub(super) fn unsupported(own: &Value, pid: u32) -> io::Result<Option<&'static s
 
 /// Fails unless the containers of a user outlive his sessions on this host.
 pub(super) fn require_lingering(uid: u32) -> io::Result<()> {
-    let name = Account::of(&uid.to_string())?.name;
-    if !view::on_host(&Path::new(LINGERING).join(&name)).try_exists()? {
-        return Err(io::Error::other(format!(
-            "the containers of {name} end with his session: run `loginctl enable-linger {name}`"
-        )));
-    }
-    // logind may still be starting it, as after a boot.
-    match view::on_host(&cli::runtime_directory(uid).join("systemd/private")).try_exists()? {
+    let user = Account::of(&uid.to_string())?;
+    match login::lingers(&user)? {
         true => Ok(()),
-        false => command::run(&["systemctl", "start", &format!("user@{uid}.service")]).map(drop),
+        false => Err(io::Error::other(format!(
+            "the containers of {0} end with his session: run `loginctl enable-linger {0}`",
+            user.name
+        ))),
     }
 }
 

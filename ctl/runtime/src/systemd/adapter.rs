@@ -32,8 +32,10 @@ use crate::systemd::triggers;
 use pmig_core::obstacle::destination::SERVICE_MISSING;
 use pmig_core::obstacle::destination::SERVICE_UNAVAILABLE;
 use pmig_host::found::Found;
+use pmig_host::unit_name;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::thread;
@@ -58,6 +60,7 @@ fn unit_files<'a>(job: &Job<'a>) -> impl Iterator<Item = &'a PathBuf> {
 
 /// Returns whether the file of the unit `name`, its template or its quadlet is among the job's data.
 fn brings_unit(job: &Job<'_>, name: &str) -> bool {
+    let name = unit_name::local(name);
     let (stem, kind) = name.rsplit_once('.').unwrap_or_default();
     let template = stem.split_inclusive('@').next().unwrap_or(stem);
     let files = [
@@ -111,6 +114,13 @@ impl Runtime for Systemd {
         job: &Job<'_>,
         directories: &mut Option<Vec<PathBuf>>,
     ) -> Result<Option<Found>, Failure> {
+        if let Some(ServiceImage { name, .. }) = job.service {
+            let has_left = fence::state_of(name).map_err(failed)?.is_some();
+            let missing = obstacles::missing_manager(name, job.workload.is_some() && !has_left);
+            if let Some(refusal) = missing.map_err(failed)? {
+                return Ok(Some(refusal));
+            }
+        }
         if let Some(name) = with_one_connection(|| unavailable(job)).map_err(failed)? {
             return Ok(Some(Found::new(&SERVICE_UNAVAILABLE, name)));
         }
@@ -196,10 +206,15 @@ impl Runtime for Systemd {
 
     fn notify(&self, event: Event, entries: &mut Entries) {
         with_one_connection(|| match (event, &entries.service) {
-            (Event::Committed, _) if entries.departs.is_some() => entries.units.apply_early(),
+            (Event::Committed, _) => {
+                if let Some((name, _)) = &entries.departs {
+                    entries.units.apply_early(Manager::of(name));
+                }
+            }
             (Event::Preparing, _) => restore_own_settings(entries),
-            (Event::Thawing, _) if service_of(entries).is_some() => {
-                if let Err(error) = entries.units.apply() {
+            (Event::Thawing, _) => {
+                let manager = service_of(entries).map(Manager::of);
+                if let Some(Err(error)) = manager.map(|manager| entries.units.apply(manager)) {
                     entries.failures.push(format!(
                         "the service would not have its own settings: {error}"
                     ));
@@ -246,8 +261,9 @@ impl Runtime for Systemd {
     fn recover(&self, logs: &[(Entries, bool)]) {
         let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
         // The last agent may have died between the commit and its reload.
-        if parked.clone().any(|(log, _)| log.departs.is_some()) {
-            UnitChanges::default().apply_early();
+        let departing = parked.clone().filter_map(|(log, _)| log.departs.as_ref());
+        for manager in BTreeSet::from_iter(departing.map(|(name, _)| Manager::of(name))) {
+            UnitChanges::default().apply_early(manager);
         }
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
@@ -276,12 +292,11 @@ impl UnitChanges {
     }
 
     /// Returns when the changes decide what an exit causes. After a failure, the next call tries again.
-    fn apply(&mut self) -> io::Result<()> {
+    fn apply(&mut self, manager: Manager) -> io::Result<()> {
         if self.is_applied {
             return Ok(());
         }
-        let reload =
-            Manager::System.reload_after(self.changed_at.take().unwrap_or_else(Instant::now))?;
+        let reload = manager.reload_after(self.changed_at.take().unwrap_or_else(Instant::now))?;
         reload.wait_for_start()?;
         self.is_applied = true;
         // The others of a group share it for as long as it is held. Without the thread, they send their own.
@@ -294,8 +309,8 @@ impl UnitChanges {
     }
 
     /// Like [`Self::apply`], for a departure. The kill tries again, and reports a failure.
-    fn apply_early(&mut self) {
-        if let Err(error) = self.apply() {
+    fn apply_early(&mut self, manager: Manager) {
+        if let Err(error) = self.apply(manager) {
             tracing::error!(%error, "systemd does not know that a service has left");
         }
     }
@@ -340,10 +355,10 @@ fn before_kill(entries: &mut Entries) -> io::Result<()> {
         DropIn::of(name).store(&departure::settings(name, *main)?)?;
         entries.units.note();
     }
-    let applied = entries.units.apply();
+    let applied = entries.units.apply(Manager::of(name));
     // A unit with a stop job is not restarted. One whose thaw has failed because it was killed may have been already.
     if has_arrived || applied.is_err() {
-        Manager::System.queue_stop(name)?;
+        Manager::of(name).queue_stop(name)?;
     }
     match entries.units.lacks_triggers {
         true => applied,

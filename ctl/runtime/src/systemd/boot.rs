@@ -4,6 +4,7 @@
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::gone::UnlessGone;
@@ -11,31 +12,33 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::path::PathBuf;
 
-const CONFIGURATION: &str = "/etc/systemd/system";
 /// The properties that name the units whose start pulls in another.
 const PARENTS: &str = "WantedBy,RequiredBy,BoundBy,UpheldBy";
 
 /// Returns whether the default target pulls in `unit`.
 pub fn starts(unit: &str) -> io::Result<bool> {
-    let default = properties(Some("default.target"), "Id")?;
+    let manager = Manager::of(unit);
+    let default = properties(Some(&manager.unit("default.target")), "Id")?;
     // systemd knows a new link only after a reload.
     let mut rest = vec![unit.to_owned()];
-    for entry in fs::read_dir(view::on_host(Path::new(CONFIGURATION)))? {
+    let (units, user) = (
+        view::on_host(&manager.persistent_units()?),
+        manager.assume()?,
+    );
+    for entry in fs::read_dir(units).unless_gone()?.into_iter().flatten() {
         let directory = entry?.path();
-        if directory.join(unit).is_symlink() {
-            rest.extend(
-                directory
-                    .file_stem()
-                    .map(|parent| parent.to_string_lossy().into_owned()),
-            );
+        if directory.join(unit_name::local(unit)).is_symlink() {
+            let parent = directory.file_stem();
+            rest.extend(parent.map(|parent| manager.unit(&parent.to_string_lossy())));
         }
     }
+    drop(user);
     let mut seen = BTreeSet::new();
     while let Some(name) = rest.pop() {
-        if name == word(&default, "Id") || ["default.target", "multi-user.target"].contains(&&*name)
+        if name == word(&default, "Id")
+            || ["default.target", "multi-user.target"].contains(&unit_name::local(&name))
         {
             return Ok(true);
         }
@@ -53,12 +56,14 @@ pub fn starts(unit: &str) -> io::Result<bool> {
     Ok(false)
 }
 
-fn link(unit: &str) -> PathBuf {
-    view::on_host(
-        &Path::new(CONFIGURATION)
-            .join("multi-user.target.wants")
-            .join(unit),
-    )
+fn link(unit: &str) -> io::Result<PathBuf> {
+    let manager = Manager::of(unit);
+    let wants = match manager {
+        Manager::System => "multi-user.target.wants",
+        Manager::User(_) => "default.target.wants",
+    };
+    let directory = manager.persistent_units()?.join(wants);
+    Ok(view::on_host(&directory.join(unit_name::local(unit))))
 }
 
 /// Makes `unit` start at boot, like `systemctl add-wants`, which refuses a generated unit. Enabling what pulls it in on
@@ -67,20 +72,20 @@ pub fn add(unit: &str) -> io::Result<()> {
     if starts(unit)? {
         return Ok(());
     }
-    let link = link(unit);
+    let (link, found) = (link(unit)?, properties(Some(unit), "FragmentPath")?);
+    let user = Manager::of(unit).assume()?;
     fs::create_dir_all(link.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
-    symlink(
-        word(&properties(Some(unit), "FragmentPath")?, "FragmentPath"),
-        &link,
-    )?;
+    symlink(word(&found, "FragmentPath"), &link)?;
     link.ancestors().take(2).try_for_each(sync_directory)?;
-    Manager::System.reload()?.wait()
+    drop(user);
+    Manager::of(unit).reload()?.wait()
 }
 
 /// Undoes [`add`].
 pub fn remove(unit: &str) -> io::Result<()> {
-    match fs::remove_file(link(unit)).unless_gone()? {
-        Some(()) => sync_directory(&link(unit)),
+    let (link, _user) = (link(unit)?, Manager::of(unit).assume()?);
+    match fs::remove_file(&link).unless_gone()? {
+        Some(()) => sync_directory(&link),
         None => Ok(()),
     }
 }

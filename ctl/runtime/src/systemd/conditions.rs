@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests a service's `Condition…=` and `Assert…=` on the destination. Its placeholder starts without them, but its next start does not.
 
+use crate::container::account::Account;
 use crate::systemd::fence::FENCES;
 use crate::systemd::image::Condition;
 use crate::systemd::manager::Manager;
@@ -14,7 +15,7 @@ pub(super) fn of(name: &str) -> io::Result<Vec<Condition>> {
     let mut all = Vec::new();
     for property in ["Conditions", "Asserts"] {
         let entries: Vec<(String, bool, bool, String, i32)> =
-            Manager::System.value(name, "Unit", property)?;
+            Manager::of(name).value(name, "Unit", property)?;
         all.extend(entries.into_iter().map(
             |(setting, is_triggering, is_negated, parameter, _)| Condition {
                 setting,
@@ -77,13 +78,23 @@ fn testable(conditions: &[Condition], items: &[DataItem]) -> Vec<String> {
 }
 
 /// Returns those of `conditions` that keep the service from starting here, if any do.
-pub(super) fn unmet(conditions: &[Condition], items: &[DataItem]) -> io::Result<Option<String>> {
+pub(super) fn unmet(
+    manager: Manager,
+    conditions: &[Condition],
+    items: &[DataItem],
+) -> io::Result<Option<String>> {
     let lines = testable(conditions, items);
     if lines.is_empty() {
         return Ok(None);
     }
-    let words = ["systemd-analyze", "condition", "--"]
-        .into_iter()
+    let user = match manager {
+        Manager::System => None,
+        Manager::User(uid) => Some(Account::of(&uid.to_string())?.name),
+    };
+    let words = user
+        .iter()
+        .flat_map(|name| ["runuser", "-u", name, "--"])
+        .chain(["systemd-analyze", "condition", "--"])
         .chain(lines.iter().map(String::as_str));
     let Err(error) = command::run(&Vec::from_iter(words)) else {
         return Ok(None);

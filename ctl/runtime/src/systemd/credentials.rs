@@ -2,6 +2,8 @@
 //! The credentials of a service (systemd.exec(5)). The destination's systemd loads them anew, from files that come with its data.
 
 use crate::systemd::manager::Manager;
+use crate::systemd::paths;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
@@ -14,11 +16,15 @@ const STORES: [&str; 2] = ["/etc/credstore", "/usr/lib/credstore"];
 
 /// Returns the `$CREDENTIALS_DIRECTORY` of the service `name`.
 pub(super) fn directory(name: &str) -> PathBuf {
-    Path::new("/run/credentials").join(name)
+    Manager::of(name)
+        .runtime_root()
+        .join("credentials")
+        .join(unit_name::local(name))
 }
 
 /// Returns the names of the credentials that the running service `name` has.
 pub(super) fn names(name: &str) -> io::Result<Vec<String>> {
+    let _user = Manager::of(name).assume()?;
     let entries = fs::read_dir(view::on_host(&directory(name)))
         .unless_gone()?
         .into_iter()
@@ -36,8 +42,10 @@ pub(super) fn immovable(name: &str) -> io::Result<Option<String>> {
         return Ok(None);
     }
     let literal: Vec<(String, Vec<u8>)> =
-        Manager::System.value(name, "Service", "SetCredential")?;
-    let loaded: Vec<(String, String)> = Manager::System.value(name, "Service", "LoadCredential")?;
+        Manager::of(name).value(name, "Service", "SetCredential")?;
+    let loaded: Vec<(String, String)> =
+        Manager::of(name).value(name, "Service", "LoadCredential")?;
+    let _user = Manager::of(name).assume()?;
     for id in held {
         // The files of a directory are named `ID_FILE`.
         let is_origin = |(prefix, _): &&(String, String)| id.starts_with(&format!("{prefix}_"));
@@ -49,9 +57,9 @@ pub(super) fn immovable(name: &str) -> io::Result<Option<String>> {
         let mut can_load = literal.iter().any(|(own, _)| *own == id);
         for store in STORES {
             let path = view::on_host(&Path::new(store).join(source));
-            can_load |= match fs::metadata(&path).unless_gone()? {
+            can_load |= match fs::metadata(&path).unless_unreadable()? {
                 Some(found) if found.is_file() => {
-                    fs::read(path)? == fs::read(view::on_host(&directory(name).join(&id)))?
+                    paths::read(&path)? == paths::read(&view::on_host(&directory(name).join(&id)))?
                 }
                 found => found.is_some_and(|found| found.is_dir()),
             };

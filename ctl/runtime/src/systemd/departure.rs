@@ -2,6 +2,7 @@
 //! A service whose processes leave this host. It keeps its own settings until the commit.
 
 use crate::systemd::drop_in::DropIn;
+use crate::systemd::drop_in::ARRIVED;
 use crate::systemd::hooks::INERT;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
@@ -60,7 +61,7 @@ impl ServiceDeparture {
     /// Reloads systemd, once. If it refuses that, as with a full `/run`, the migration must fail now and not after its commit.
     pub(super) fn load_fence(&mut self) -> io::Result<()> {
         match std::mem::take(&mut self.must_load_fence) {
-            true => Manager::System.reload()?.wait(),
+            true => Manager::of(&self.name).reload()?.wait(),
             false => Ok(()),
         }
     }
@@ -124,7 +125,7 @@ pub fn wait_until_stopped(name: &str) {
             }
 
             // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
-            if let Err(error) = Manager::System.queue_stop(name) {
+            if let Err(error) = Manager::of(name).queue_stop(name) {
                 tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
             }
             break;
@@ -136,7 +137,8 @@ pub fn wait_until_stopped(name: &str) {
 pub(super) fn left(name: &str) {
     wait_until_stopped(name);
     watchdog::resume(name);
-    if let Err(error) = pid_namespace::remove(name).and(volatile::remove(name)) {
+    let removed = pid_namespace::remove(name).and(volatile::remove(name));
+    if let Err(error) = removed.and(DropIn::named(name, ARRIVED).unlink()) {
         tracing::warn!(%error, service = name, "cannot remove a drop-in");
     }
     DropIn::of(name).forget_in_background();

@@ -6,6 +6,7 @@ use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
+use pmig_host::unit_name;
 use pmig_host::workload::Workload;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -114,7 +115,9 @@ pub(super) fn start(name: &str, workload: &Workload) -> io::Result<()> {
     let members = workload.group.iter().map(|member| member.name.as_str());
     let others: Vec<_> = members
         .filter(|member| {
-            *member != workload.name && member.ends_with(".service") && !member.contains('/')
+            *member != workload.name
+                && member.ends_with(".service")
+                && !unit_name::local(member).contains('/')
         })
         .collect();
     let query = |unit: &str| properties(Some(unit), &NEEDS.join(","));
@@ -125,8 +128,8 @@ pub(super) fn start(name: &str, workload: &Workload) -> io::Result<()> {
     } in plan(name, &others, &query)?
     {
         let started = match action {
-            Action::Start => Manager::System.start(&unit),
-            Action::StartAlone => Manager::System.start_alone(&unit),
+            Action::Start => Manager::of(&unit).start(&unit),
+            Action::StartAlone => Manager::of(&unit).start_alone(&unit),
             Action::Await => await_member(&unit),
         };
         match started {

@@ -5,6 +5,7 @@ use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Reload;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -24,6 +25,9 @@ pub const DROP_IN: &str = "zz-pmig.conf";
 /// The timeout of a paused watchdog. systemd takes only `*.conf` for a drop-in.
 pub(super) const WATCHDOG: &str = "pmig-watchdog";
 
+/// Marks a user's service that has arrived with its unit. It leaves with that, even if it has been disabled meanwhile.
+pub(super) const ARRIVED: &str = "pmig-arrived";
+
 /// Begins a comment in the drop-in of a service, which names a trigger that pmig starts. The next agent finds it there.
 pub(super) const STARTS: &str = "# Starts ";
 /// The drop-in of such a trigger, which is still fenced. A socket may listen on an address that has yet to arrive.
@@ -35,7 +39,42 @@ const SOCKET: &str = "[Socket]\nFreeBind=yes\n";
 #[must_use]
 pub struct DropIn {
     name: String,
+    /// In a directory of root, which is named for the service.
     file: PathBuf,
+    /// The copy that a user's manager reads. pmig does not.
+    copy: Option<PathBuf>,
+}
+
+fn store(file: &Path, text: &str) -> io::Result<()> {
+    file.parent().map_or(Ok(()), fs::create_dir_all)?;
+    // Another reload must not see half of it.
+    atomic_file::replace(file, text.as_bytes(), 0o666, Durability::Volatile).map(drop)
+}
+
+fn unlink(file: &Path) -> io::Result<()> {
+    fs::remove_file(file).unless_gone()?;
+    // The directory may hold other drop-ins.
+    let _ = file.parent().map(fs::remove_dir);
+    Ok(())
+}
+
+/// Returns the services that have a drop-in or a paused watchdog in `directory`. Their names begin with `prefix`.
+fn services_in(directory: &Path, prefix: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        let has = |file: &&str| entry.path().join(file).exists();
+        match name.strip_suffix(".d") {
+            Some(unit) if unit.ends_with(".service") && [DROP_IN, WATCHDOG].iter().any(has) => {
+                all.push(unit.to_owned())
+            }
+            None if name.starts_with("user@") => {
+                all.extend(services_in(&entry.path(), &format!("{name}/")))
+            }
+            _ => {}
+        }
+    }
+    all
 }
 
 impl DropIn {
@@ -47,9 +86,15 @@ impl DropIn {
     /// Like [`Self::of`], for another file, which only [`Self::store`] and [`Self::unlink`] handle.
     pub(super) fn named(name: &str, file: &str) -> Self {
         let directory = Path::new(MANAGED).join(format!("{name}.d"));
+        let manager = Manager::of(name);
+        let copy = (manager != Manager::System && file.ends_with(".conf")).then(|| {
+            let path = format!("{}.d/{file}", unit_name::local(name));
+            view::on_host(&manager.runtime_units().join(path))
+        });
         Self {
             name: name.to_owned(),
             file: view::on_host(&directory.join(file)),
+            copy,
         }
     }
 
@@ -65,20 +110,7 @@ impl DropIn {
 
     /// Returns the services that have such a drop-in, or a paused watchdog.
     pub fn all() -> Vec<String> {
-        let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
-        let entries = entries.into_iter().flatten().flatten();
-        let settled = entries.filter(|entry| {
-            [DROP_IN, WATCHDOG]
-                .iter()
-                .any(|file| entry.path().join(file).exists())
-        });
-        let name = |entry: fs::DirEntry| {
-            let name = entry.file_name().into_string().ok()?;
-            name.strip_suffix(".d")
-                .filter(|unit| unit.ends_with(".service"))
-                .map(str::to_owned)
-        };
-        settled.filter_map(name).collect()
+        services_in(&view::on_host(Path::new(MANAGED)), "")
     }
 
     /// Writes the drop-in, and waits until it is in force.
@@ -111,27 +143,24 @@ impl DropIn {
             Self::of(trigger).store(&[TRIGGER, socket].concat())?;
         }
         (had_another || !triggers.is_empty() || !self.is_loaded()?)
-            .then(|| Manager::System.reload())
+            .then(|| Manager::of(&self.name).reload())
             .transpose()
     }
 
     /// Writes the file, without a reload.
     pub(super) fn store(&self, text: &str) -> io::Result<()> {
-        if let Some(directory) = self.file.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        // Another reload must not see half of it.
-        atomic_file::replace(&self.file, text.as_bytes(), 0o666, Durability::Volatile).map(drop)
+        store(&self.file, text)?;
+        let _user = Manager::of(&self.name).assume()?;
+        self.copy.iter().try_for_each(|copy| store(copy, text))
     }
 
     /// Removes the file, without a reload.
     pub(super) fn unlink(&self) -> io::Result<()> {
-        fs::remove_file(&self.file).unless_gone()?;
-        if let Some(directory) = self.file.parent() {
-            // The directory may hold other drop-ins.
-            let _ = fs::remove_dir(directory);
+        if let Some(copy) = &self.copy {
+            let _user = Manager::of(&self.name).assume()?;
+            unlink(copy)?;
         }
-        Ok(())
+        unlink(&self.file)
     }
 
     /// Returns the triggers that it [names](STARTS).
@@ -179,7 +208,7 @@ impl DropIn {
         self.withdraw()?;
         self.is_loaded()
             .unwrap_or(true)
-            .then(|| Manager::System.reload())
+            .then(|| Manager::of(&self.name).reload())
             .transpose()
     }
 

@@ -3,10 +3,14 @@
 //!
 //! A persistent drop-in makes the start conditional on the absence of a marker, which is switched without a reload.
 //! Unlike a mask, an unmet condition fails neither dependent units nor package upgrades.
+//!
+//! The drop-in of a user's service is in `/etc/systemd/user`, since his home may be shared with the new host, and is no place
+//! for root to write. So it applies to every user's unit of that name, and finds the marker by the manager's UID.
 
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;
@@ -14,14 +18,17 @@ use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
 use std::fs::File;
+use std::fs::Permissions;
 use std::io;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
 /// The unit directory of fences. Those in `/etc/systemd/system` would migrate with the service's own drop-ins.
 pub const FENCES: &str = "/etc/systemd/system.attached";
-/// Sorts before the standby's drop-in, which resets the condition.
-const CONDITION: &str = "zz-pmig-fence.conf";
+/// The stem of the drop-in. It sorts before the standby's, which resets the condition.
+const CONDITION: &str = "zz-pmig-fence";
 const DESCRIPTION: &str = "zz-pmig-moved.conf";
 /// Empty, unless it says [`Fenced::Arriving`].
 const MARKER: &str = "moved-by-pmig";
@@ -37,7 +44,40 @@ pub enum Fenced {
 
 /// The fence of a service or of one of its triggers, which need not exist.
 #[derive(Debug)]
-pub struct Fence(PathBuf);
+pub struct Fence {
+    /// The directory of its marker.
+    directory: PathBuf,
+    /// The drop-in with the condition.
+    drop_in: PathBuf,
+    /// The marker, as the condition names it.
+    marker: PathBuf,
+}
+
+fn write(file: &Path, text: &str) -> io::Result<()> {
+    // A new mtime would make systemd ask for a reload.
+    if fs::read(file)
+        .unless_gone()?
+        .is_some_and(|old| old == text.as_bytes())
+    {
+        return sync_directory(file);
+    }
+    // A user's manager must be able to read it, whatever the umask.
+    atomic_file::replace_with(file, 0o644, Durability::Full, |new| {
+        new.set_permissions(Permissions::from_mode(0o644))?;
+        new.write_all(text.as_bytes())
+    })
+    .map(drop)
+}
+
+/// Creates `directory` and its ancestors durably, so that all users can search them.
+fn create(directory: &Path) -> io::Result<()> {
+    if !directory.try_exists()? {
+        directory.parent().map_or(Ok(()), create)?;
+        fs::create_dir_all(directory)?;
+        fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+    }
+    sync_directory(directory)
+}
 
 impl Fence {
     /// Refers to the fence of `unit` in the unit directory `root`.
@@ -45,9 +85,28 @@ impl Fence {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
         // The drop-ins of `a-.service` and `a@.service` apply to other units.
         let suffixes = [".service", ".socket", ".timer", ".path"];
-        match suffixes.iter().find_map(|suffix| unit.strip_suffix(suffix)) {
+        let (user, local) = unit_name::split(unit);
+        match suffixes
+            .iter()
+            .find_map(|suffix| local.strip_suffix(suffix))
+        {
             Some(stem) if stem.bytes().all(is_valid) && !stem.ends_with(['-', '@']) => {
-                Ok(Self(root.join(format!("{unit}.d"))))
+                let directory = root.join(format!("{unit}.d"));
+                let (drop_in, marker) = match user {
+                    None => (
+                        directory.join(format!("{CONDITION}.conf")),
+                        directory.join(MARKER),
+                    ),
+                    Some(uid) => (
+                        root.with_file_name(format!("user/{local}.d/{CONDITION}-{uid}.conf")),
+                        root.join(format!("user@%U/{local}.d/{MARKER}")),
+                    ),
+                };
+                Ok(Self {
+                    directory,
+                    drop_in,
+                    marker,
+                })
             }
             _ => Err(io::Error::other(format!(
                 "{unit:?} is not the name of a service or its trigger"
@@ -56,18 +115,7 @@ impl Fence {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        view::on_host(&self.0.join(name))
-    }
-
-    fn write(&self, name: &str, text: &str) -> io::Result<()> {
-        // A new mtime would make systemd ask for a reload.
-        if fs::read(self.file(name))
-            .unless_gone()?
-            .is_some_and(|old| old == text.as_bytes())
-        {
-            return sync_directory(&self.file(name));
-        }
-        atomic_file::replace(&self.file(name), text.as_bytes(), 0o644, Durability::Full).map(drop)
+        view::on_host(&self.directory.join(name))
     }
 
     /// Returns why the service cannot start, if so.
@@ -84,15 +132,14 @@ impl Fence {
 
     /// Writes the condition, which is in force from the next reload.
     pub fn prepare(&self) -> io::Result<()> {
-        let directory = view::on_host(&self.0);
-        fs::create_dir_all(&directory)?;
-        directory.ancestors().take(2).try_for_each(sync_directory)?;
-        let marker = self.0.join(MARKER);
-        self.write(
-            CONDITION,
+        let drop_in = view::on_host(&self.drop_in);
+        create(&view::on_host(&self.directory))?;
+        drop_in.parent().map_or(Ok(()), create)?;
+        write(
+            &drop_in,
             &format!(
                 "# See `pmigctl set-aside --help`.\n[Unit]\nConditionPathExists=!{}\n",
-                marker.display()
+                self.marker.display()
             ),
         )
     }
@@ -103,30 +150,37 @@ impl Fence {
             Fenced::Away => {
                 File::create(self.file(MARKER)).and_then(|_| sync_directory(&self.file(MARKER)))
             }
-            Fenced::Arriving => self.write(MARKER, "arriving\n"),
+            Fenced::Arriving => write(&self.file(MARKER), "arriving\n"),
         }
     }
 
-    /// Makes `systemctl status` name the `owner` from the next reload.
+    /// Makes `systemctl status` of a system unit name the `owner` from the next reload.
     pub fn describe(&self, owner: &str) -> io::Result<()> {
         let owner = owner.replace(
             |letter: char| letter.is_control() || "%\\".contains(letter),
             "?",
         );
-        self.write(
-            DESCRIPTION,
+        write(
+            &self.file(DESCRIPTION),
             &format!("[Unit]\nDescription=%N (moved to {owner} by pmig)\n"),
         )
     }
 
     /// Removes the fence. The service can start at once.
     pub fn remove(&self) -> io::Result<()> {
-        for name in [MARKER, DESCRIPTION, CONDITION] {
-            fs::remove_file(self.file(name)).unless_gone()?;
+        let files = [
+            self.file(MARKER),
+            self.file(DESCRIPTION),
+            view::on_host(&self.drop_in),
+        ];
+        for file in &files {
+            fs::remove_file(file).unless_gone()?;
         }
         sync_directory(&self.file(MARKER)).unless_gone()?;
-        // It may hold other drop-ins.
-        let _ = fs::remove_dir(view::on_host(&self.0));
+        // They may hold other drop-ins.
+        for directory in files.iter().filter_map(|file| file.parent()) {
+            let _ = fs::remove_dir(directory);
+        }
         Ok(())
     }
 }
@@ -144,7 +198,7 @@ pub fn is_enabled(unit: &str) -> io::Result<Option<bool>> {
     if file.is_empty() || !view::on_host(Path::new(file)).try_exists()? {
         return Ok(None);
     }
-    Ok(match Manager::System.unit_file_state(unit)?.as_str() {
+    Ok(match Manager::of(unit).unit_file_state(unit)?.as_str() {
         "enabled" => Some(true),
         "disabled" => Some(false),
         _ => None,
@@ -153,19 +207,30 @@ pub fn is_enabled(unit: &str) -> io::Result<Option<bool>> {
 
 /// Enables or disables `unit`, without a reload.
 pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
-    let directory = view::on_host(Path::new("/etc/systemd/system"));
+    let (manager, local) = (Manager::of(unit), unit_name::local(unit));
+    let directory = view::on_host(&manager.persistent_units()?);
     // Disabling a linked unit would remove its link.
-    let is_linked = directory.join(unit).is_symlink();
+    let is_linked = directory.join(local).is_symlink();
     match (is_enabled(unit)?, wanted) {
         (Some(false) | None, true) => {
-            Manager::System.call("EnableUnitFiles", &(vec![unit], false, false))?;
-            sync_links(&directory, unit)
+            manager.call("EnableUnitFiles", &(vec![local], false, false))?;
+            let _user = manager.assume()?;
+            sync_links(&directory, local)
         }
         (Some(true), false) if !is_linked => {
-            Manager::System.call("DisableUnitFiles", &(vec![unit], false))
+            manager.call("DisableUnitFiles", &(vec![local], false))
         }
         _ => Ok(()),
     }
+}
+
+/// Makes durable what the manager of `unit` has enabled and disabled.
+pub fn sync_enabling(unit: &str) -> io::Result<()> {
+    let manager = Manager::of(unit);
+    let (units, _user) = (manager.persistent_units()?, manager.assume()?);
+    // The slash asks for a directory.
+    let directory = File::open(view::on_host(&units).join("")).unless_gone()?;
+    Ok(directory.map_or(Ok(()), nix::unistd::syncfs)?)
 }
 
 /// Makes the links that enable `unit` durable, which systemd does not.
@@ -185,7 +250,7 @@ pub fn enforce(unit: &str) -> io::Result<()> {
     let found = properties(Some(unit), "LoadState,DropInPaths")?;
     match word(&found, "LoadState") == "loaded" && !word(&found, "DropInPaths").contains(CONDITION)
     {
-        true => Manager::System.reload()?.wait(),
+        true => Manager::of(unit).reload()?.wait(),
         false => Ok(()),
     }
 }
@@ -196,7 +261,7 @@ pub fn refresh(unit: &str) -> io::Result<()> {
         &properties(Some(unit), "NeedDaemonReload")?,
         "NeedDaemonReload",
     ) {
-        "yes" => Manager::System.reload()?.wait(),
+        "yes" => Manager::of(unit).reload()?.wait(),
         _ => Ok(()),
     }
 }
@@ -229,7 +294,7 @@ pub fn is_wanted(unit: &str) -> io::Result<bool> {
 pub fn repeat_failed_start(unit: &str) -> io::Result<()> {
     let found = properties(Some(unit), "ActiveState")?;
     if matches!(word(&found, "ActiveState"), "failed" | "activating") {
-        Manager::System.call("ResetFailedUnit", &(unit,))?;
+        Manager::of(unit).call("ResetFailedUnit", &(unit_name::local(unit),))?;
         queue_start(unit)?;
     }
     Ok(())
@@ -237,7 +302,7 @@ pub fn repeat_failed_start(unit: &str) -> io::Result<()> {
 
 /// Starts `unit` without waiting, since it may be ordered after the agent.
 pub fn queue_start(unit: &str) -> io::Result<()> {
-    Manager::System.call("StartUnit", &(unit, "replace"))
+    Manager::of(unit).call("StartUnit", &(unit_name::local(unit), "replace"))
 }
 
 #[cfg(test)]
@@ -252,12 +317,32 @@ mod tests {
     fn a_prepared_fence_is_not_written_again() -> io::Result<()> {
         let root = tempfile::tempdir()?;
         let fence = Fence::new(root.path(), "a.service")?;
-        let prepare = || {
-            fence
-                .prepare()
-                .and_then(|()| fs::metadata(fence.file(CONDITION)))
-        };
+        let prepare = || fence.prepare().and_then(|()| fs::metadata(&fence.drop_in));
         assert_eq!(prepare()?.ino(), prepare()?.ino());
+        Ok(())
+    }
+
+    #[test]
+    fn users_with_units_of_one_name_have_a_fence_each() -> io::Result<()> {
+        let etc = tempfile::tempdir()?;
+        let root = etc.path().join("system.attached");
+        let (first, second) = (
+            Fence::new(&root, "user@7/a.service")?,
+            Fence::new(&root, "user@8/a.service")?,
+        );
+        for fence in [&first, &second] {
+            fence.prepare().and_then(|()| fence.close(Fenced::Away))?;
+        }
+        second.remove()?;
+        assert_eq!(
+            (first.state()?, second.state()?),
+            (Some(Fenced::Away), None)
+        );
+        let text = fs::read_to_string(etc.path().join("user/a.service.d/zz-pmig-fence-7.conf"))?;
+        let (_, marker) = text.trim().split_once("=!").expect("a condition");
+        let is_closed = ["7", "8"].map(|uid| Path::new(&marker.replace("%U", uid)).exists());
+        assert_eq!(is_closed, [true, false]);
+        assert!(Fence::new(&root, "user@7/../a.service").is_err());
         Ok(())
     }
 

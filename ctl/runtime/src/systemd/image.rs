@@ -3,6 +3,7 @@
 
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// A systemd service whose main process is in the tree.
@@ -29,6 +30,27 @@ pub struct UnitImage {
     /// The names in its `$CREDENTIALS_DIRECTORY`.
     pub(super) credentials: Vec<String>,
     pub(super) watchdog_us: Option<u64>,
+    #[serde(default)]
+    pub(super) inputs: StartInputs,
+}
+
+/// What systemd takes from its host when it starts a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StartInputs {
+    /// Its credentials and environment files.
+    pub(super) files: Vec<InputFile>,
+    /// The manager's `Default…=` settings, without that prefix.
+    pub(super) defaults: BTreeMap<String, String>,
+}
+
+/// A file or directory that systemd reads for a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct InputFile {
+    pub(super) path: PathBuf,
+    /// The path without symlinks, if it exists.
+    pub(super) target: Option<PathBuf>,
+    /// The digest of its contents, if it can be read.
+    pub(super) digest: Option<String>,
 }
 
 impl UnitImage {

@@ -2,12 +2,16 @@
 //! Keeps a user logged in while his restored processes run. When his last session ends, systemd-logind removes all his
 //! System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
 
+use crate::container::account::Account;
+use crate::systemd::manager::Manager;
 use crate::systemd::scope;
 use crate::systemd::service::is_managed;
 use pmig_host::process::CGROUPS;
+use pmig_host::view;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
 use pmig_relay::setup::Setup;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
 use std::fs;
@@ -22,6 +26,8 @@ use zbus::zvariant::Value;
 
 /// logind makes it when it starts.
 const SESSIONS: &str = "/run/systemd/sessions";
+/// Has a file for each user whose manager runs without a session.
+const LINGERING: &str = "/var/lib/systemd/linger";
 /// `SYS_UID_MAX` by default. logind leaves the objects of system users alone.
 const LAST_SYSTEM_UID: u32 = 999;
 /// Held while a session is opened, so that a user gets only one.
@@ -38,6 +44,16 @@ type Created = (
     u32,
     bool,
 );
+
+/// Returns whether the manager of `user` outlives his sessions on this host. It then runs.
+pub(crate) fn lingers(user: &Account) -> io::Result<bool> {
+    let lingers = view::on_host(&Path::new(LINGERING).join(&user.name)).try_exists()?;
+    // logind may still be starting it, as after a boot.
+    if lingers && !Manager::User(user.uid).is_running() {
+        command::run(&["systemctl", "start", &format!("user@{}.service", user.uid)])?;
+    }
+    Ok(lingers)
+}
 
 /// Opens a session for the user `uid`, if he has none.
 pub fn hold_session(uid: u32) -> io::Result<()> {

@@ -5,6 +5,7 @@ use crate::systemd::dbus::decode;
 use crate::systemd::dbus::Connection;
 use crate::systemd::dbus::MANAGER;
 use crate::systemd::dbus::MANAGER_PATH;
+use pmig_host::unit_name;
 use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_sys::sync::lock;
@@ -21,7 +22,11 @@ use zbus::zvariant::OwnedObjectPath;
 use zbus::zvariant::Value;
 
 /// GID of the group `nogroup`.
-const NOGROUP: u32 = 65534;
+pub(super) const NOGROUP: u32 = 65534;
+/// The properties that name units.
+const UNIT_NAMES: &str =
+    "Id,Names,Slice,After,Requires,Requisite,Wants,BindsTo,RequiredBy,WantedBy,BoundBy,UpheldBy,\
+    ConsistsOf,TriggeredBy,OnSuccess,OnFailure";
 
 /// A unit property to set, by its D-Bus name.
 pub type Setting = (&'static str, Value<'static>);
@@ -58,9 +63,52 @@ pub fn with_one_connection<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl Manager {
+    /// Returns the manager that has the unit `name`.
+    pub fn of(name: &str) -> Self {
+        unit_name::split(name).0.map_or(Self::System, Self::User)
+    }
+
+    /// Returns pmig's name for the unit that this manager calls `local`. All methods take and return such names.
+    pub(super) fn unit(self, local: &str) -> String {
+        match self {
+            Self::System => local.to_owned(),
+            Self::User(uid) => unit_name::of_user(uid, local),
+        }
+    }
+
+    /// Undoes [`Self::unit`]. The unit of another manager keeps a name that this one does not know.
+    fn local(self, name: &str) -> &str {
+        match Self::of(name) == self {
+            true => unit_name::local(name),
+            false => name,
+        }
+    }
+
+    fn query(
+        self,
+        connection: &mut Connection,
+        name: Option<&str>,
+        wanted: &str,
+    ) -> io::Result<Properties> {
+        let mut found = query(connection, name.map(|name| self.local(name)), wanted)?;
+        for key in UNIT_NAMES.split(',').filter(|_| self != Self::System) {
+            if let Some(list) = found.get_mut(key) {
+                *list =
+                    Vec::from_iter(list.split_whitespace().map(|local| self.unit(local))).join(" ");
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a property of the manager that is a list of strings.
+    pub(super) fn list(self, property: &str) -> io::Result<Vec<String>> {
+        let value = self.talk(|connection| connection.property(MANAGER_PATH, "Manager", property));
+        Vec::try_from(value.map_err(failed(property))?).map_err(io::Error::other)
+    }
+
     /// Queries properties of a unit, or of the manager if `name` is `None`.
     pub fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-        self.talk(|connection| query(connection, name, wanted))
+        self.talk(|connection| self.query(connection, name, wanted))
     }
 
     /// Queries properties of several units, in the order of `names`.
@@ -70,7 +118,7 @@ impl Manager {
         }
         let wanted = format!("Id,{wanted}");
         self.talk(|connection| {
-            let each = |name: &&str| query(connection, Some(name), &wanted);
+            let each = |name: &&str| self.query(connection, Some(name), &wanted);
             names.iter().map(each).collect()
         })
     }
@@ -107,18 +155,23 @@ impl Manager {
     where
         T: TryFrom<Value<'static>, Error = zbus::zvariant::Error>,
     {
-        let value = self.talk(|own| own.property(&unit_path(name), interface, property));
+        let value =
+            self.talk(|own| own.property(&unit_path(self.local(name)), interface, property));
         T::try_from(value.map_err(failed(name))?.into()).map_err(io::Error::other)
     }
 
     /// Starts a unit without those that it requires or wants, and waits for the job.
     pub(super) fn start_alone(self, name: &str) -> io::Result<()> {
-        self.run_job("StartUnit", name, &(name, "ignore-requirements"))
+        self.run_job(
+            "StartUnit",
+            name,
+            &(self.local(name), "ignore-requirements"),
+        )
     }
 
     /// Stops a unit without its dependents, and ahead of the stop jobs of a shutdown. Waits for the job.
     pub(super) fn stop_alone(self, name: &str) -> io::Result<()> {
-        self.run_job("StopUnit", name, &(name, "ignore-dependencies"))
+        self.run_job("StopUnit", name, &(self.local(name), "ignore-dependencies"))
     }
 
     /// Returns the services that are active although their commands have exited.
@@ -144,41 +197,46 @@ impl Manager {
             connection.call_manager("ListUnitsByPatterns", &(states.to_vec(), vec!["*.service"]))
         });
         let units: Vec<Unit> = decode(&reply.map_err(failed("ListUnitsByPatterns"))?)?;
-        Ok(units.into_iter().map(|unit| unit.0).collect())
+        Ok(units.into_iter().map(|unit| self.unit(&unit.0)).collect())
     }
 
     /// Returns what `systemctl is-enabled` prints. The property `UnitFileState` is cached until the next reload.
     pub(super) fn unit_file_state(self, name: &str) -> io::Result<String> {
-        let reply = self.talk(|connection| connection.call_manager("GetUnitFileState", &(name,)));
+        let reply = self
+            .talk(|connection| connection.call_manager("GetUnitFileState", &(self.local(name),)));
         decode(&reply.map_err(failed("GetUnitFileState"))?)
     }
 
     /// Returns the commands of a service's `setting`, such as `ExecStop`.
     pub(crate) fn commands(self, name: &str, setting: &str) -> io::Result<Vec<ExecCommand>> {
         let value = self.talk(|connection| {
-            connection.property(&unit_path(name), "Service", &format!("{setting}Ex"))
+            connection.property(
+                &unit_path(self.local(name)),
+                "Service",
+                &format!("{setting}Ex"),
+            )
         });
         ExecCommand::list(value.map_err(failed(name))?.into())
     }
 
     /// Starts a unit and waits for the job.
     pub fn start(self, name: &str) -> io::Result<()> {
-        self.run_job("StartUnit", name, &(name, "replace"))
+        self.run_job("StartUnit", name, &(self.local(name), "replace"))
     }
 
     /// Restarts a unit and waits for the job.
     pub(super) fn restart(self, name: &str) -> io::Result<()> {
-        self.run_job("RestartUnit", name, &(name, "replace"))
+        self.run_job("RestartUnit", name, &(self.local(name), "replace"))
     }
 
     /// Stops a unit and waits for the job.
     pub fn stop(self, name: &str) -> io::Result<()> {
-        self.run_job("StopUnit", name, &(name, "replace"))
+        self.run_job("StopUnit", name, &(self.local(name), "replace"))
     }
 
     /// Queues a job that stops only this unit, and does not wait for it.
     pub fn queue_stop(self, name: &str) -> io::Result<()> {
-        self.call("StopUnit", &(name, "ignore-dependencies"))
+        self.call("StopUnit", &(self.local(name), "ignore-dependencies"))
     }
 
     /// Creates a transient unit, starts it with this job mode, and waits for the job. Fails if the unit exists.
@@ -187,13 +245,13 @@ impl Manager {
         self.run_job(
             "StartTransientUnit",
             name,
-            &(name, mode, settings, auxiliary_units),
+            &(self.local(name), mode, settings, auxiliary_units),
         )
     }
 
     /// Sets properties of a unit until the next boot, like `systemctl set-property --runtime`.
     pub fn set_properties(self, name: &str, settings: &[Setting]) -> io::Result<()> {
-        self.call("SetUnitProperties", &(name, true, settings))
+        self.call("SetUnitProperties", &(self.local(name), true, settings))
     }
 
     pub(super) fn call(
@@ -427,12 +485,16 @@ pub fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
 
 /// Queries properties of a service, or of the manager if `name` is `None`.
 pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-    Manager::System.properties(name, wanted)
+    name.map_or(Manager::System, Manager::of)
+        .properties(name, wanted)
 }
 
-/// Queries properties of several units at once. The results are in the order of `names`.
+/// Queries properties of several units of one manager at once. The results are in the order of `names`.
 pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
-    Manager::System.properties_of_each(names, wanted)
+    let manager = names
+        .first()
+        .map_or(Manager::System, |name| Manager::of(name));
+    manager.properties_of_each(names, wanted)
 }
 
 /// Returns a function that prefixes an error with what failed.

@@ -12,6 +12,9 @@
 //! A drop-in of a loaded unit needs a reload of the manager, which no D-Bus call replaces: `Restart=` and `ExecStop=` can be
 //! set only while a transient unit is created. The pause waits only until that reload has started. The members of a group share it,
 //! so nothing may query systemd between their last barrier and their thaw.
+//!
+//! A service of a user's manager takes the same way: its [name](pmig_host::unit_name) says which manager has it. That manager is
+//! not trusted. pmig keeps its records in root's directories, and uses the user's [`paths`] only with his rights.
 
 pub mod accounting;
 pub mod adapter;
@@ -30,11 +33,13 @@ pub(crate) mod launcher;
 pub mod login;
 pub mod manager;
 pub mod obstacles;
+pub mod paths;
 mod pid_namespace;
 pub mod restore;
 mod runtime_directory;
 pub mod scope;
 pub mod service;
+mod start_inputs;
 pub mod triggers;
 mod unit_files;
 mod volatile;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds what systemd would still do on the source after a service has migrated, or would do otherwise on the destination.
 
+use crate::container::account::Account;
 use crate::systemd::conditions;
 use crate::systemd::credentials;
 use crate::systemd::drop_in::DROP_IN;
@@ -12,14 +13,19 @@ use crate::systemd::hooks::INERT;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::image::UnitFiles;
 use crate::systemd::image::UnitImage;
+use crate::systemd::login;
+use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use crate::systemd::restore::STANDBY;
+use crate::systemd::runtime_directory;
+use crate::systemd::service::has_parent_in;
 use crate::systemd::service::is_managed;
 use crate::systemd::service::transition;
 use crate::systemd::volatile;
 use pmig_core::obstacle::source;
+use pmig_core::obstacle::unit::EXIT_STATUS_LOST;
 use pmig_core::obstacle::unit::SERVICE_BUSY;
 use pmig_core::obstacle::unit::SERVICE_CONDITION;
 use pmig_core::obstacle::unit::SERVICE_DIFFERS;
@@ -27,6 +33,7 @@ use pmig_core::obstacle::unit::SERVICE_STATE;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_of;
 use pmig_host::process_tree;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_host::workload::Workload;
 use std::collections::BTreeMap;
@@ -36,19 +43,23 @@ use std::path::Path;
 /// The properties that name units which start a service when it is inactive.
 const STARTERS: &str = "TriggeredBy,UpheldBy";
 
-/// Returns the obstacles of these system services, and of the user services whose main processes are among `pids`.
+/// Returns the obstacles of these services, and of the users' units whose main processes are among `pids` as jobs.
 pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Found>> {
     let mut all = Vec::new();
     if !is_managed() {
         return Ok(all);
     }
     for service in services {
-        let name = &service.name;
-        let unit = Manager::System.properties(
-            Some(name),
-            &format!("{STARTERS},NFileDescriptorStore,Transient,Refs"),
-        )?;
-        all.extend(triggers(Manager::System, &unit)?);
+        let (name, manager) = (&service.name, Manager::of(&service.name));
+        let wanted = format!(
+            "{STARTERS},{HOOKS},NFileDescriptorStore,Transient,Refs,MainPID,Restart,KillMode"
+        );
+        let unit = properties(Some(name), &wanted)?;
+        all.extend(triggers(manager, &unit)?);
+        if manager != Manager::System && is_child_of_user_manager(&unit)? {
+            let risk = |setting| Found::new(&EXIT_STATUS_LOST, format!("{name} ({setting}=)"));
+            all.extend(needs_exit_status(&unit).map(risk));
+        }
         // A reload is over soon. The commit tests for it.
         if transition(name)?.is_some_and(|doing| doing != "reloading") {
             all.push(Found::new(&SERVICE_BUSY, name));
@@ -58,33 +69,66 @@ pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Foun
     }
     let mut of_users = BTreeMap::new();
     for pid in pids {
-        if let Some(service) = user_service(&cgroup_of(*pid)?) {
-            of_users.entry(service).or_insert(*pid);
+        if let Some((name, _)) = unit_name::user_service(&cgroup_of(*pid)?) {
+            of_users.entry(name).or_insert(*pid);
         }
     }
-    for ((manager, name), first) in of_users {
-        let wanted = format!("MainPID,Restart,WantedBy,RequiredBy,BoundBy,{STARTERS},{HOOKS}");
-        let unit = manager.properties(Some(&name), &wanted)?;
-        let is_service = match word(&unit, "MainPID").parse().unwrap_or(0) {
-            // A daemon that has forked may be no main process. Unlike a job that it runs, it has no parent in the unit.
-            0 => {
-                let above = process_tree::parent(first).map(cgroup_of).transpose()?;
-                above.and_then(|cgroup| user_service(&cgroup)) != Some((manager, name.clone()))
-            }
+    of_users.retain(|name, _| services.iter().all(|service| service.name != *name));
+    for (name, first) in of_users {
+        let unit = properties(Some(&name), &format!("MainPID,{STARTERS}"))?;
+        let is_whole_unit = match word(&unit, "MainPID").parse().unwrap_or(0) {
+            0 => !has_parent_in(&name, first)?,
             main => pids.contains(&main),
         };
-        if is_service {
-            all.extend(triggers(manager, &unit)?);
-            all.extend(
-                reacts_to_kill(&unit)
-                    .or(starts_at_login(&unit))
-                    .map(|setting| {
-                        Found::new(&source::USER_SERVICE, format!("{name} ({setting}=)"))
-                    }),
-            );
+        if is_whole_unit {
+            all.extend(triggers(Manager::of(&name), &unit)?);
         }
     }
     Ok(all)
+}
+
+/// Returns whether a user's manager is the parent of the main process of `unit`. That of a restored one is PID 1: only root can
+/// create it, and no system call gives a process another parent.
+fn is_child_of_user_manager(unit: &Properties) -> io::Result<bool> {
+    let main = word(unit, "MainPID").parse().unwrap_or(0);
+    let above = process_tree::parent(main).map(cgroup_of).transpose()?;
+    Ok(above.is_some_and(|cgroup| cgroup.ends_with(".service/init.scope")))
+}
+
+/// Returns a setting that needs the `SIGCHLD` of the main process. Without that, systemd notices only the empty cgroup, takes it
+/// for a success, and does not wait for the main process at a stop (`main_pid_alien`, src/core/service.c).
+fn needs_exit_status(unit: &Properties) -> Option<&'static str> {
+    match (word(unit, "Restart"), word(unit, "KillMode")) {
+        (_, "mixed" | "process") => Some("KillMode"),
+        ("no" | "always", _) => hooks::among(unit)
+            .into_iter()
+            .find(|hook| *hook != "ExecStopPost"),
+        _ => Some("Restart"),
+    }
+}
+
+/// On the destination: returns why no manager of its user can take the service `name`. Only a service that `is_visiting` needs
+/// one that outlives his sessions.
+pub(super) fn missing_manager(name: &str, is_visiting: bool) -> io::Result<Option<Found>> {
+    let manager @ Manager::User(uid) = Manager::of(name) else {
+        return Ok(None);
+    };
+    let cause = match Account::of(&uid.to_string()) {
+        Ok(user)
+            if is_managed() && (login::lingers(&user)? || !is_visiting && manager.is_running()) =>
+        {
+            return Ok(None)
+        }
+        Ok(user) => format!(
+            "its user must linger: run `loginctl enable-linger {}` there",
+            user.name
+        ),
+        Err(error) => format!("its user needs an account there: {error}"),
+    };
+    Ok(Some(Found::new(
+        &SERVICE_CONDITION,
+        format!("{name} ({cause})"),
+    )))
 }
 
 /// Returns what the destination's systemd could not take over.
@@ -102,6 +146,8 @@ fn immovable_state(service: &ServiceImage, unit: &Properties) -> io::Result<Vec<
     all.extend(credentials::immovable(&service.name)?.map(|id| {
         format!("its credential {id}, which is encrypted, or differs from its file in /etc/credstore or LoadCredential=")
     }));
+    let stranded = runtime_directory::stranded_file(&service.name)?;
+    all.extend(stranded.map(|path| format!("{} in its RuntimeDirectory=", path.display())));
     let ours = [INERT, STANDBY].concat();
     let overriding = service
         .unit
@@ -143,35 +189,13 @@ pub(super) fn difference(
             return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
         }
     }
-    let unmet = conditions::unmet(&unit.conditions, &workload.items)?;
-    Ok(unmet.map(|unmet| Found::new(&SERVICE_CONDITION, format!("{name} ({unmet})"))))
-}
-
-/// Returns the user manager and the user service that a cgroup belongs to.
-pub(crate) fn user_service(cgroup: &str) -> Option<(Manager, String)> {
-    // Managers in containers are not below `/user.slice`.
-    let cgroup = cgroup.strip_prefix("/user.slice/")?;
-    let mut units = cgroup.split('/').filter(|part| part.ends_with(".service"));
-    let uid = units
-        .next()?
-        .strip_prefix("user@")?
-        .strip_suffix(".service")?;
-    Some((Manager::User(uid.parse().ok()?), units.next()?.to_owned()))
-}
-
-/// Returns a setting that makes systemd react when the service is killed.
-fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
-    match word(unit, "Restart") {
-        "always" | "on-failure" | "on-abnormal" | "on-abort" => Some("Restart"),
-        _ => hooks::among(unit).first().copied(),
+    if !is_returning {
+        if let Some(difference) = unit.inputs.difference(&unit.own, workload)? {
+            return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
+        }
     }
-}
-
-/// Returns a setting by which a user's manager would start a second copy at its next start. Such a unit gets no fence.
-fn starts_at_login(unit: &Properties) -> Option<&'static str> {
-    ["WantedBy", "RequiredBy", "BoundBy"]
-        .into_iter()
-        .find(|setting| !word(unit, setting).is_empty())
+    let unmet = conditions::unmet(Manager::of(name), &unit.conditions, &workload.items)?;
+    Ok(unmet.map(|unmet| Found::new(&SERVICE_CONDITION, format!("{name} ({unmet})"))))
 }
 
 /// Returns an obstacle for each unit that would start a second copy of the service.
@@ -213,33 +237,15 @@ mod tests {
     }
 
     #[test]
-    fn services_of_users_are_known_by_their_cgroups() {
-        let manager = "/user.slice/user-7.slice/user@7.service";
-        let found = user_service(&format!("{manager}/app.slice/job.service/worker"));
-        assert_eq!(found, Some((Manager::User(7), "job.service".to_owned())));
-        assert_eq!(user_service(&format!("{manager}/app.slice/a.scope")), None);
-        let contained = format!("/machine.slice/libpod-1.scope{manager}/job.service");
-        assert_eq!(user_service(&contained), None);
-    }
-
-    #[test]
-    fn a_user_service_that_another_unit_pulls_in_would_start_again() {
-        assert_eq!(
-            starts_at_login(&parse("WantedBy=default.target\nRequiredBy=")),
-            Some("WantedBy")
-        );
-        assert_eq!(starts_at_login(&parse("WantedBy=\nRequiredBy=")), None);
-    }
-
-    #[test]
-    fn a_kill_is_followed_by_restarts_and_hooks() {
+    fn only_some_settings_depend_on_how_the_main_process_ends() {
         for (unit, expected) in [
-            ("Restart=no\nFailureAction=none", None),
-            ("Restart=on-success", None),
+            ("Restart=no\nFailureAction=none\nExecStopPost=x", None),
+            ("Restart=always\nKillMode=control-group", None),
             ("Restart=on-failure", Some("Restart")),
+            ("Restart=always\nKillMode=mixed", Some("KillMode")),
             ("Restart=no\nOnFailure=mail.service", Some("OnFailure")),
         ] {
-            assert_eq!(reacts_to_kill(&parse(unit)), expected, "{unit}");
+            assert_eq!(needs_exit_status(&parse(unit)), expected, "{unit}");
         }
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn settings(name: &str, workload: &Workload) -> io::Result<Option<Str
         "[Service]\n".to_owned(),
     );
     for setting in ["ExecStop", "ExecReload"] {
-        let commands = Manager::System.commands(name, setting)?;
+        let commands = Manager::of(name).commands(name, setting)?;
         // `$MAINPID` is the host's PID.
         if commands
             .iter()
@@ -97,6 +97,10 @@ fn wrap(command: &ExecCommand, user: &str, group: &str) -> String {
 pub(super) fn install(name: &str, main: u32, settings: &str) -> io::Result<()> {
     match own_pid_of(main) == main {
         true => Ok(()),
+        // A user cannot enter that namespace.
+        false if Manager::of(name) != Manager::System => Err(io::Error::other(format!(
+            "the PID in the PID file of {name} is taken on the destination: restart the service, and try again"
+        ))),
         false => drop_in(name).store(settings),
     }
 }

@@ -7,6 +7,7 @@
 use crate::systemd::credentials;
 use crate::systemd::dependencies;
 use crate::systemd::drop_in::DropIn;
+use crate::systemd::drop_in::ARRIVED;
 use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::fence;
 use crate::systemd::fence::Fenced;
@@ -30,7 +31,9 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use pmig_host::process::is_removed;
 use pmig_host::process::CGROUPS;
+use pmig_host::process_tree::is_below;
 use pmig_host::process_tree::is_ending;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
@@ -67,14 +70,6 @@ KillSignal=SIGKILL
 ";
 /// How long systemd may take to reach a requested state.
 const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The unit settings that make systemd create directories, and their base paths.
-const DIRECTORIES: [(&str, &str); 5] = [
-    ("RuntimeDirectory", "/run"),
-    ("StateDirectory", "/var/lib"),
-    ("CacheDirectory", "/var/cache"),
-    ("LogsDirectory", "/var/log"),
-    ("ConfigurationDirectory", "/etc"),
-];
 
 /// Returns the directories that systemd will create for the service `name`, or `None` if the service is unknown or
 /// already running.
@@ -82,7 +77,8 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     if !is_managed() {
         return Ok(None);
     }
-    let kinds = DIRECTORIES.map(|(kind, _)| kind).join(",");
+    let roots = Manager::of(name).directory_roots()?;
+    let kinds = Vec::from_iter(roots.iter().map(|(kind, _)| *kind)).join(",");
     let wanted = format!("LoadState,ActiveState,DynamicUser,{kinds}");
     let end = Instant::now() + SYSTEMD_TIMEOUT;
     loop {
@@ -92,7 +88,7 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
             .get("ActiveState")
             .is_some_and(|state| state == "deactivating");
         if !passes || Instant::now() >= end {
-            return Ok(is_idle(&found).then(|| directories_of(&found)));
+            return Ok(is_idle(&found).then(|| directories_of(&found, &roots)));
         }
         thread::sleep(Duration::from_millis(50));
     }
@@ -100,7 +96,11 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
 
 /// Returns the `RuntimeDirectory=` paths of the service `name`.
 pub fn runtime_directories(name: &str) -> io::Result<Vec<PathBuf>> {
-    Ok(directories_of(&properties(Some(name), "RuntimeDirectory")?))
+    let roots = [("RuntimeDirectory", Manager::of(name).runtime_root())];
+    Ok(directories_of(
+        &properties(Some(name), "RuntimeDirectory")?,
+        &roots,
+    ))
 }
 
 /// Like [`directories`], for a service whose unit file may be yet to arrive: with its data if that `has_unit_file`, or as `unit`.
@@ -118,13 +118,12 @@ pub(super) fn future_directories(
         && word(&properties(Some(name), "LoadState")?, "LoadState") == "not-found";
     let fragment = unit
         .and_then(|unit| unit.own.files.first())
-        .filter(|file| file.path.ends_with(name));
+        .filter(|file| file.path.ends_with(unit_name::local(name)));
     if is_unknown
         && (has_unit_file || fragment.is_some_and(|file| volatile::is_brought(name, &file.path)))
     {
-        return Ok(Some(
-            DIRECTORIES.iter().map(|(_, root)| root.into()).collect(),
-        ));
+        let roots = Manager::of(name).directory_roots()?;
+        return Ok(Some(roots.into_iter().map(|(_, root)| root).collect()));
     }
     // A transient unit needs a name that is free.
     Ok(known.filter(|_| !unit.is_some_and(|unit| volatile::is_transient(&unit.own))))
@@ -135,7 +134,7 @@ pub(super) fn load(name: &str) -> io::Result<()> {
     let unit = properties(Some(name), "LoadState,NeedDaemonReload")?;
     match (word(&unit, "LoadState"), word(&unit, "NeedDaemonReload")) {
         ("loaded", "no") => Ok(()),
-        _ => Manager::System.reload()?.wait(),
+        _ => Manager::of(name).reload()?.wait(),
     }
 }
 
@@ -144,25 +143,33 @@ fn is_idle(found: &Properties) -> bool {
     of("LoadState") == Some("loaded") && matches!(of("ActiveState"), Some("inactive" | "failed"))
 }
 
-fn directories_of(found: &Properties) -> Vec<PathBuf> {
-    let below = |(kind, root): (&str, &'static str)| {
+fn directories_of(found: &Properties, roots: &[(&str, PathBuf)]) -> Vec<PathBuf> {
+    let below = |(kind, root): (&str, PathBuf)| {
         let names = found.get(kind).cloned().unwrap_or_default();
         let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
         let is_dynamic = word(found, "DynamicUser") == "yes";
         names.into_iter().flat_map(move |name| {
             // An entry may also name a symlink, after a colon.
             let name = name.split(':').next().unwrap_or_default().to_owned();
-            let private = is_dynamic.then(|| Path::new(root).join("private").join(&name));
-            private.into_iter().chain([Path::new(root).join(name)])
+            let private = is_dynamic.then(|| root.join("private").join(&name));
+            private.into_iter().chain([root.join(name)])
         })
     };
-    DIRECTORIES.into_iter().flat_map(below).collect()
+    roots.iter().cloned().flat_map(below).collect()
 }
 
 /// Returns the cgroup directory of a service, if it runs.
 pub(crate) fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
     let found = properties(Some(name), "ControlGroup")?;
     let path = found.get("ControlGroup").filter(|path| !path.is_empty());
+    // A user's manager may name any path.
+    if let Some((path, uid)) = path.zip(unit_name::split(name).0) {
+        if path.contains("/..") || !is_below(path, &unit_name::manager_cgroup(uid)) {
+            return Err(io::Error::other(format!(
+                "{name} is outside its manager's cgroup"
+            )));
+        }
+    }
     Ok(path.map(|path| Path::new(CGROUPS).join(path.trim_start_matches('/'))))
 }
 
@@ -299,8 +306,13 @@ impl StandbyService {
                 shared => shared,
             };
             let triggers = triggers::to_start(workload)?;
+            // The data has arrived, so only the host can make it fail, as it would at the next restart.
+            let standby = match unit.is_some() && workload.name == name {
+                true => &STANDBY.replace("ExecCondition=\n", ""),
+                false => STANDBY,
+            };
             let settings = DropIn::of(name)
-                .set(&[INERT, STANDBY, &directory, shared, conditions, &triggers].concat())?;
+                .set(&[INERT, standby, &directory, shared, conditions, &triggers].concat())?;
             let (sockets, others): (Vec<_>, Vec<_>) = settings
                 .triggers()?
                 .into_iter()
@@ -309,16 +321,16 @@ impl StandbyService {
             sockets.iter().try_for_each(start)?;
             match is_transient {
                 // A stop would delete it.
-                true => Manager::System.restart(name)?,
+                true => Manager::of(name).restart(name)?,
                 false => dependencies::start(name, workload)?,
             }
             watchdog::pause(name, unit.and_then(|unit| unit.watchdog_us))?;
             others.iter().try_for_each(start)?;
             let main = main_process(name)?;
             if main == 0 {
-                return Err(io::Error::other(format!(
-                    "systemd has skipped it: see `systemctl status {name}`"
-                )));
+                return Err(io::Error::other(
+                    "systemd has skipped it: meet its ExecCondition= and other conditions there, or remove them",
+                ));
             }
             hint.iter().try_for_each(|hint| hint.verify(name))?;
             unit.iter()
@@ -382,11 +394,11 @@ fn end(name: &str) {
         false => {
             for trigger in DropIn::of(name).triggers()? {
                 if !is_inactive(&trigger)? {
-                    Manager::System.stop_alone(&trigger)?;
+                    Manager::of(name).stop_alone(&trigger)?;
                 }
             }
             pid_namespace::remove(name)?;
-            Manager::System.stop_alone(name)?;
+            Manager::of(name).stop_alone(name)?;
             volatile::remove(name)
         }
     });
@@ -413,6 +425,11 @@ pub(super) fn take_over_frozen(name: &str, main: u32) -> io::Result<()> {
 /// Finishes [`take_over_frozen`] after the thaw, or makes up for it. If `main` has already exited, the placeholder dies in its stead.
 pub(super) fn take_over(name: &str, main: u32) {
     let _guard = ServiceLock::new(name);
+    if Manager::of(name) != Manager::System {
+        if let Err(error) = DropIn::named(name, ARRIVED).store("") {
+            tracing::error!(%error, service = name, "if it is disabled, it will leave without its unit");
+        }
+    }
     if DropIn::of(name).is_absent() {
         watchdog::resume(name);
     } else if set_main(name, main) {
@@ -425,7 +442,7 @@ fn set_main(name: &str, main: u32) -> bool {
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
     let end = Instant::now() + SYSTEMD_TIMEOUT;
-    let tell = || notify(main, &format!("MAINPID={main}"));
+    let tell = || notify(name, main, &format!("MAINPID={main}"));
     let mut told = tell();
     while is_alive() && !is_known() {
         if Instant::now() >= end {
@@ -467,7 +484,7 @@ fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
     let Some(path) = found.get("PIDFile").filter(|path| !path.is_empty()) else {
         return Ok(());
     };
-    let mut options = OpenOptions::new();
+    let (_user, mut options) = (Manager::of(name).assume()?, OpenOptions::new());
     // The service may own the directory.
     let file = options
         .write(true)
@@ -527,7 +544,8 @@ mod tests {
     #[test]
     fn systemd_makes_directories_for_services() {
         let properties = [("RuntimeDirectory", "a b/c"), ("StateDirectory", "d:e")];
-        let made = directories_of(&found(&properties));
+        let roots = Manager::System.directory_roots().expect("the roots");
+        let made = directories_of(&found(&properties), &roots);
         assert_eq!(
             made,
             ["/run/a", "/run/b/c", "/var/lib/d"].map(PathBuf::from)

@@ -4,8 +4,13 @@
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use pmig_host::view;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
+use std::path::PathBuf;
 
 const PROPERTY: &str = "RuntimeDirectory";
 
@@ -14,7 +19,7 @@ pub(super) fn settings(name: &str) -> io::Result<&'static str> {
     let unit = properties(Some(name), PROPERTY)?;
     let own = word(&unit, PROPERTY);
     if !own.is_empty() {
-        for other in Manager::System.services(&["active", "activating", "reloading"])? {
+        for other in Manager::of(name).services(&["active", "activating", "reloading"])? {
             if other != name
                 && contains_any(own, word(&properties(Some(&other), PROPERTY)?, PROPERTY))
             {
@@ -23,6 +28,28 @@ pub(super) fn settings(name: &str) -> io::Result<&'static str> {
         }
     }
     Ok("")
+}
+
+/// Returns a file in the `RuntimeDirectory=` of a user's service. Only its sockets and its PID file would be restored.
+pub(super) fn stranded_file(name: &str) -> io::Result<Option<PathBuf>> {
+    let manager = Manager::of(name);
+    if manager == Manager::System {
+        return Ok(None);
+    }
+    let unit = properties(Some(name), "RuntimeDirectory,PIDFile")?;
+    let _user = manager.assume()?;
+    for directory in word(&unit, PROPERTY).split_whitespace() {
+        let directory = manager.runtime_root().join(directory);
+        let entries = fs::read_dir(view::on_host(&directory)).unless_gone()?;
+        for entry in entries.into_iter().flatten() {
+            let entry = entry?;
+            let path = directory.join(entry.file_name());
+            if !entry.file_type()?.is_socket() && path != Path::new(word(&unit, "PIDFile")) {
+                return Ok(Some(path));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Returns whether removing the directories `own` would remove one of `others`.

@@ -3,13 +3,19 @@
 
 use crate::systemd::conditions;
 use crate::systemd::credentials;
+use crate::systemd::drop_in::DropIn;
+use crate::systemd::drop_in::ARRIVED;
 use crate::systemd::drop_in::MANAGED;
+use crate::systemd::hooks;
+use crate::systemd::hooks::HOOKS;
+use crate::systemd::image::StartInputs;
 use crate::systemd::image::UnitFiles;
 use crate::systemd::image::UnitImage;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::with_one_connection;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use crate::systemd::manager::Properties;
 use crate::systemd::watchdog;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
@@ -18,8 +24,11 @@ use nix::sys::socket::UnixAddr;
 use nix::sys::socket::UnixCredentials;
 use pmig_host::process;
 use pmig_host::process_tree;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_proto::Target;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::status::Status;
 use pmig_sys::setns;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -31,9 +40,7 @@ use std::path::Path;
 use std::time::Duration;
 use zbus::zvariant::OwnedObjectPath;
 
-/// systemd's notification socket (`sd_notify(3)`).
-const NOTIFY_SOCKET: &str = "/run/systemd/notify";
-/// How long to wait for room in its queue.
+/// How long to wait for room in the queue of the notification socket.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What fits into a record beside the name of the service.
@@ -63,13 +70,27 @@ pub fn is_managed() -> bool {
 /// Returns the PID of the main process of a service, or 0 if it has none.
 pub fn main_process(name: &str) -> io::Result<u32> {
     let found = properties(Some(name), "MainPID")?;
-    Ok(word(&found, "MainPID").parse().unwrap_or(0))
+    let main = word(&found, "MainPID").parse().unwrap_or(0);
+    let (Manager::User(uid), 1..) = (Manager::of(name), main) else {
+        return Ok(main);
+    };
+    // A user's manager may name any process.
+    match Status::read(main)
+        .unless_gone()?
+        .and_then(|status| status.uids())
+    {
+        Some([real, ..]) if real != uid => Err(io::Error::other(format!(
+            "the main process of {name} is another user's"
+        ))),
+        _ => Ok(main),
+    }
 }
 
 /// Returns whether a service starts and has no main process yet, as with `Type=forking`. [`among`] does not find it then.
 pub fn awaits_main_process(name: &str) -> io::Result<bool> {
     Ok(name.ends_with(".service")
         && is_managed()
+        && Manager::of(name).is_running()
         && word(&properties(Some(name), "ActiveState")?, "ActiveState") == "activating"
         && main_process(name)? == 0)
 }
@@ -79,9 +100,9 @@ pub(super) fn transition(name: &str) -> io::Result<Option<&'static str>> {
     let unit = properties(Some(name), "ActiveState")?;
     Ok(match word(&unit, "ActiveState") {
         "active" => {
-            let (job, _): (u32, OwnedObjectPath) = Manager::System.value(name, "Unit", "Job")?;
+            let (job, _): (u32, OwnedObjectPath) = Manager::of(name).value(name, "Unit", "Job")?;
             // At a shutdown all services have a stop job, which waits for the drain.
-            (job != 0 && !Manager::System.is_stopping()?).then_some("about to stop or reload")
+            (job != 0 && !Manager::of(name).is_stopping()?).then_some("about to stop or reload")
         }
         "activating" => Some("starting"),
         "reloading" | "refreshing" => Some("reloading"),
@@ -117,6 +138,7 @@ pub fn describe(name: &str) -> io::Result<UnitImage> {
             conditions: conditions::of(name)?,
             credentials: credentials::names(name)?,
             watchdog_us: watchdog::timeout_us(name)?,
+            inputs: StartInputs::read(name)?,
         };
         match serde_json::to_vec(&image)?.len() <= MAX_UNIT_BYTES {
             true => Ok(image),
@@ -131,6 +153,37 @@ pub fn name_of(cgroup: &str) -> Option<&str> {
     cgroup.split('/').find(|part| part.ends_with(".service"))
 }
 
+/// Returns the innermost service that a cgroup belongs to: a user's, or else the system's.
+pub(crate) fn innermost(cgroup: &str) -> Option<String> {
+    let of_user = unit_name::user_service(cgroup).map(|(name, _)| name);
+    of_user.or_else(|| name_of(cgroup).map(str::to_owned))
+}
+
+/// Returns whether a manager would start a service again, or run its hooks, if its processes left without it.
+fn is_supervised(unit: &Properties) -> bool {
+    !matches!(word(unit, "Restart"), "no" | "on-success" | "on-watchdog")
+        || !hooks::among(unit).is_empty()
+        || ["WantedBy", "RequiredBy", "BoundBy"]
+            .iter()
+            .any(|setting| !word(unit, setting).is_empty())
+}
+
+/// Returns whether the parent of `pid` is in the service `name`. That tells a job from a daemon that has forked, and is no main process.
+pub(super) fn has_parent_in(name: &str, pid: u32) -> io::Result<bool> {
+    let above = process_tree::parent(pid)
+        .map(process::cgroup_of)
+        .transpose()?;
+    Ok(above.and_then(|cgroup| innermost(&cgroup)).as_deref() == Some(name))
+}
+
+/// Returns whether the process `first`, which is in the user's service `name`, is a job: it then moves without that unit.
+fn is_job(name: &str, first: u32) -> io::Result<bool> {
+    let wanted = format!("MainPID,Restart,WantedBy,RequiredBy,BoundBy,{HOOKS}");
+    let unit = properties(Some(name), &wanted)?;
+    Ok(word(&unit, "MainPID") == "0" && has_parent_in(name, first)?
+        || !is_supervised(&unit) && DropIn::named(name, ARRIVED).is_absent())
+}
+
 /// Returns the services whose main processes are among `pids`.
 pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     if !is_managed() {
@@ -138,8 +191,8 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     }
     let mut names: BTreeMap<String, u32> = BTreeMap::new();
     for pid in pids {
-        if let Some(name) = name_of(&process::cgroup_of(*pid)?) {
-            names.entry(name.to_owned()).or_insert(*pid);
+        if let Some(name) = innermost(&process::cgroup_of(*pid)?) {
+            names.entry(name).or_insert(*pid);
         }
     }
     let mut found = Vec::new();
@@ -152,7 +205,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
             0 if sub == "running" || active == "deactivating" => first,
             main => main,
         };
-        if !pids.contains(&main) {
+        if !pids.contains(&main) || Manager::of(&name) != Manager::System && is_job(&name, first)? {
             continue;
         }
         let members = process_tree::below(&process::selected(&Target::Unit(name.clone()))?)?;
@@ -163,8 +216,8 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
             .iter()
             .all(|pid| now.contains(pid) || process_tree::is_ending(*pid));
         for pid in now.iter().filter(|pid| !members.contains(pid)) {
-            is_whole &=
-                name_of(&process::cgroup_of(*pid)?) == Some(&name) || process_tree::is_ending(*pid);
+            is_whole &= innermost(&process::cgroup_of(*pid)?).as_ref() == Some(&name)
+                || process_tree::is_ending(*pid);
         }
         found.push(Service {
             name,
@@ -178,14 +231,24 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     Ok(found)
 }
 
-/// Sends `message` to systemd on behalf of a process, like `sd_pid_notify(3)`.
-pub(super) fn notify(pid: u32, message: &str) -> io::Result<()> {
+/// Returns the `$NOTIFY_SOCKET` of the service `name`.
+pub fn notify_socket(name: &str) -> String {
+    format!(
+        "{}/systemd/notify",
+        Manager::of(name).runtime_root().display()
+    )
+}
+
+/// Sends `message` to the manager of the service `name` on behalf of a process, like `sd_pid_notify(3)`.
+pub(super) fn notify(name: &str, pid: u32, message: &str) -> io::Result<()> {
     // systemd finds the unit by the sender's PID. Sent with the agent's, the message would change the agent's unit.
     let sender = UnixCredentials::from(libc::ucred {
         pid: pid as i32,
+        uid: unit_name::split(name).0.unwrap_or(0),
         ..UnixCredentials::new().into()
     });
     setns::outside(|| {
+        let _user = Manager::of(name).assume()?;
         let socket = UnixDatagram::unbound()?;
         socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
         sendmsg(
@@ -193,7 +256,7 @@ pub(super) fn notify(pid: u32, message: &str) -> io::Result<()> {
             &[IoSlice::new(message.as_bytes())],
             &[ControlMessage::ScmCredentials(&sender)],
             MsgFlags::MSG_NOSIGNAL,
-            Some(&UnixAddr::new(NOTIFY_SOCKET)?),
+            Some(&UnixAddr::new(notify_socket(name).as_str())?),
         )?;
         Ok(())
     })
@@ -202,6 +265,20 @@ pub(super) fn notify(pid: u32, message: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::systemd::manager::parse;
+
+    #[test]
+    fn a_service_is_supervised_if_it_is_pulled_in_or_its_death_causes_something() {
+        for (unit, expected) in [
+            ("Restart=no\nFailureAction=none\nWantedBy=", false),
+            ("Restart=on-success", false),
+            ("Restart=on-failure", true),
+            ("Restart=no\nOnFailure=mail.service", true),
+            ("Restart=no\nWantedBy=default.target", true),
+        ] {
+            assert_eq!(is_supervised(&parse(unit)), expected, "{unit}");
+        }
+    }
 
     #[test]
     fn services_are_known_by_their_cgroups() {

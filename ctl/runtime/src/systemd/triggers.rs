@@ -14,6 +14,7 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use crate::systemd::obstacles::is_armed;
+use crate::systemd::service::main_process;
 use pmig_core::obstacle::source::SERVICE_TRIGGERED;
 use pmig_host::workload::Trigger;
 use pmig_host::workload::Workload;
@@ -68,20 +69,26 @@ pub fn describe(workload: &mut Workload, pids: &[u32]) -> io::Result<()> {
             "NFileDescriptorStore",
         ) == "0"
     {
-        let mut of_init = sockets(1)?;
+        let mut of_manager = sockets(match Manager::of(unit) {
+            Manager::System => 1,
+            Manager::User(uid) => main_process(&format!("user@{uid}.service"))?,
+        })?;
         for pid in pids {
             let inodes = sockets(*pid).unless_gone()?.unwrap_or_default().into_keys();
             workload
                 .activated_sockets
-                .extend(inodes.filter(|inode| of_init.remove(inode).is_some()));
+                .extend(inodes.filter(|inode| of_manager.remove(inode).is_some()));
         }
     }
     Ok(())
 }
 
-/// Returns the `Listen` settings of a service's active socket units, such as `[::]:22 (Stream)`.
+/// Returns the `Listen` settings of a system service's active socket units, such as `[::]:22 (Stream)`.
 pub fn listening(name: &str) -> io::Result<Vec<String>> {
     let mut all = Vec::new();
+    if Manager::of(name) != Manager::System {
+        return Ok(all);
+    }
     for trigger in of(name)?.iter().filter(|trigger| is_armed(trigger)) {
         let unit = word(trigger, "Id");
         let shown = command::run(&[
@@ -138,7 +145,7 @@ pub(super) fn stop(name: &str) -> io::Result<()> {
     of(name)?
         .iter()
         .filter(|trigger| is_armed(trigger))
-        .try_for_each(|trigger| Manager::System.stop_alone(word(trigger, "Id")))
+        .try_for_each(|trigger| Manager::of(name).stop_alone(word(trigger, "Id")))
 }
 
 #[cfg(test)]

@@ -5,28 +5,16 @@
 
 use crate::systemd::image::UnitFile;
 use crate::systemd::image::UnitFiles;
+use crate::systemd::manager::Manager;
+use crate::systemd::paths;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
-
-/// The load path of the system manager, by falling precedence (systemd.unit(5)).
-const LOAD_PATH: [&str; 12] = [
-    "etc/systemd/system.control",
-    "run/systemd/system.control",
-    "run/systemd/transient",
-    "run/systemd/generator.early",
-    "etc/systemd/system",
-    "etc/systemd/system.attached",
-    "run/systemd/system",
-    "run/systemd/system.attached",
-    "run/systemd/generator",
-    "usr/local/lib/systemd/system",
-    "usr/lib/systemd/system",
-    "run/systemd/generator.late",
-];
+use std::path::PathBuf;
 
 impl UnitFile {
     /// Returns its name if it is a drop-in.
@@ -35,18 +23,11 @@ impl UnitFile {
         name.ends_with(".conf").then_some(name)
     }
 
-    fn precedence(&self) -> usize {
-        let is_in = |directory: &&str| self.path.starts_with(Path::new("/").join(directory));
-        LOAD_PATH.iter().position(is_in).unwrap_or(usize::MAX)
-    }
-
     /// Returns its lines that matter to a running service.
     pub(super) fn settings(&self) -> impl Iterator<Item = &str> {
         // A generator derives the rest from what else is enabled on its host.
-        let is_generated = self
-            .path
-            .to_string_lossy()
-            .starts_with("/run/systemd/generator");
+        let is_generated = self.path.starts_with("/run")
+            && self.path.to_string_lossy().contains("/systemd/generator");
         let mut section = "";
         self.text.lines().map(str::trim).filter(move |line| {
             if line.starts_with('[') {
@@ -63,8 +44,15 @@ impl UnitFile {
 }
 
 /// Returns the files that are not shadowed, in the order in which they apply.
-fn effective(mut candidates: Vec<UnitFile>) -> Vec<UnitFile> {
-    candidates.sort_by_key(UnitFile::precedence);
+fn effective(mut candidates: Vec<UnitFile>, load_path: &[PathBuf]) -> Vec<UnitFile> {
+    let precedence = |file: &UnitFile| {
+        load_path
+            .iter()
+            .position(|directory| file.path.starts_with(directory))
+    };
+    // A user may have another home on the destination.
+    candidates.retain(|file| precedence(file).is_some());
+    candidates.sort_by_key(precedence);
     let mut by_name = BTreeMap::new();
     for file in candidates {
         by_name
@@ -82,7 +70,11 @@ impl UnitFiles {
             aliases: aliases.to_vec(),
             files: Vec::new(),
         };
-        unit.files = effective(unit.candidates(&view::on_host(Path::new("/")))?);
+        let load_path = Manager::of(name).load_path()?;
+        unit.files = effective(
+            unit.candidates(&view::on_host(Path::new("/")), &load_path)?,
+            &load_path,
+        );
         // Only those in /run are written again. Comments are most of many others.
         for file in unit
             .files
@@ -95,12 +87,20 @@ impl UnitFiles {
     }
 
     /// Returns the unit's files below `root`, including those that are shadowed.
-    fn candidates(&self, root: &Path) -> io::Result<Vec<UnitFile>> {
-        let (stem, kind) = self.name.rsplit_once('.').unwrap_or_default();
+    fn candidates(&self, root: &Path, load_path: &[PathBuf]) -> io::Result<Vec<UnitFile>> {
+        let (_user, local) = (
+            Manager::of(&self.name).assume()?,
+            unit_name::local(&self.name),
+        );
+        let (stem, kind) = local.rsplit_once('.').unwrap_or_default();
         let prefix = stem.split('@').next().unwrap_or(stem);
-        let mut fragments = vec![self.name.clone()];
+        let mut fragments = vec![local.to_owned()];
         fragments.extend(stem.contains('@').then(|| format!("{prefix}@.{kind}")));
-        let mut names = [&fragments[..], &self.aliases[..]].concat();
+        let aliases = self
+            .aliases
+            .iter()
+            .map(|alias| unit_name::local(alias).to_owned());
+        let mut names = Vec::from_iter(fragments.iter().cloned().chain(aliases));
         names.extend(
             prefix
                 .rmatch_indices('-')
@@ -112,7 +112,10 @@ impl UnitFiles {
         }
 
         let mut found = Vec::new();
-        for directory in LOAD_PATH.map(Path::new) {
+        for directory in load_path
+            .iter()
+            .filter_map(|directory| directory.strip_prefix("/").ok())
+        {
             let mut paths = Vec::from_iter(fragments.iter().map(|name| directory.join(name)));
             for drop_ins in names.iter().map(|name| directory.join(format!("{name}.d"))) {
                 for entry in fs::read_dir(root.join(&drop_ins))
@@ -130,14 +133,10 @@ impl UnitFiles {
                 }
             }
             for path in paths {
-                found.extend(
-                    fs::read(root.join(&path))
-                        .unless_gone()?
-                        .map(|bytes| UnitFile {
-                            path: Path::new("/").join(path),
-                            text: String::from_utf8_lossy(&bytes).into_owned(),
-                        }),
-                );
+                found.extend(paths::read_text(&root.join(&path))?.map(|text| UnitFile {
+                    path: Path::new("/").join(path),
+                    text,
+                }));
             }
         }
         Ok(found)
@@ -150,7 +149,8 @@ impl UnitFiles {
         root: &Path,
         arrives: &dyn Fn(&Path) -> bool,
     ) -> io::Result<Option<String>> {
-        let mut future = self.candidates(root)?;
+        let load_path = Manager::of(&self.name).load_path()?;
+        let mut future = self.candidates(root, &load_path)?;
         let is_source = |file: &UnitFile| self.files.iter().any(|own| own.path == file.path);
         future.retain(|file| !(is_source(file) && arrives(&file.path)));
         future.extend(
@@ -159,7 +159,7 @@ impl UnitFiles {
                 .filter(|file| arrives(&file.path))
                 .cloned(),
         );
-        let future = effective(future);
+        let future = effective(future, &load_path);
         let [source, destination] = [&self.files, &future].map(|files| {
             Vec::from_iter(
                 files
@@ -225,7 +225,11 @@ mod tests {
             name: "a-b@1.service".into(),
             ..UnitFiles::default()
         };
-        unit.files = effective(unit.candidates(root.path()).expect("its files"));
+        let load_path = Manager::System.load_path().expect("a load path");
+        unit.files = effective(
+            unit.candidates(root.path(), &load_path).expect("its files"),
+            &load_path,
+        );
         (root, unit)
     }
 

@@ -7,6 +7,8 @@ use crate::systemd::drop_in::DropIn;
 use crate::systemd::image::UnitFile;
 use crate::systemd::image::UnitFiles;
 use crate::systemd::manager::Manager;
+use crate::systemd::paths;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -17,19 +19,17 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// systemd removes these files itself when their unit ends.
-const TRANSIENT: &str = "/run/systemd/transient";
-const DIRECTORIES: [&str; 3] = [
-    TRANSIENT,
-    "/run/systemd/system",
-    "/run/systemd/system.control",
-];
-
 /// The service's drop-in until the standby's replaces it. By this the next agent finds what [`install`] has left.
 pub(super) const INSTALLING: &str = "# Its unit files are arriving.\n";
 
 /// Each path that was written, and its text before that.
 type Replaced = Vec<(PathBuf, Option<String>)>;
+
+/// Returns the unit file that the service `name` has if it is transient. systemd removes that itself when the unit ends.
+fn transient_file(name: &str) -> PathBuf {
+    let directory = Manager::of(name).runtime_root().join("systemd/transient");
+    directory.join(unit_name::local(name))
+}
 
 fn record(name: &str) -> DropIn {
     DropIn::named(name, "pmig-replaced.json")
@@ -43,7 +43,12 @@ fn replaced(name: &str) -> io::Result<Replaced> {
 
 /// Returns whether `path` is such a file of the service `name`.
 pub(super) fn is_brought(name: &str, path: &Path) -> bool {
-    DIRECTORIES.map(Path::new).iter().any(|directory| {
+    let (units, name) = (Manager::of(name).runtime_units(), unit_name::local(name));
+    let (transient, control) = (
+        units.with_file_name("transient"),
+        units.with_extension("control"),
+    );
+    [transient, units, control].iter().any(|directory| {
         path == directory.join(name)
             || path.parent() == Some(&directory.join(format!("{name}.d")))
                 && path.extension().is_some_and(|ending| ending == "conf")
@@ -54,11 +59,15 @@ pub(super) fn is_brought(name: &str, path: &Path) -> bool {
 pub(super) fn is_transient(unit: &UnitFiles) -> bool {
     unit.files
         .iter()
-        .any(|file| file.path == Path::new(TRANSIENT).join(&unit.name))
+        .any(|file| file.path == transient_file(&unit.name))
 }
 
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    let path = view::on_host(path);
+/// Gives a file of `manager` this `text`, or removes it.
+fn write(manager: Manager, path: &Path, text: Option<&str>) -> io::Result<()> {
+    let (_user, path) = (manager.assume()?, view::on_host(path));
+    let Some(text) = text else {
+        return fs::remove_file(path).unless_gone().map(drop);
+    };
     let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::DirBuilder::new()
         .recursive(true)
@@ -69,7 +78,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 
 /// Writes the files of `unit`, and has systemd load them. A transient unit is active afterwards, without processes.
 pub(super) fn install(unit: &UnitFiles) -> io::Result<()> {
-    let name = &unit.name;
+    let (name, manager) = (&unit.name, Manager::of(&unit.name));
     if unit.files.iter().any(|file| is_brought(name, &file.path)) {
         DropIn::of(name).store(INSTALLING)?;
     }
@@ -81,7 +90,7 @@ pub(super) fn install(unit: &UnitFiles) -> io::Result<()> {
             ("RemainAfterExit", true.into()),
             ("ExecStart", command.into()),
         ];
-        Manager::System.start_transient(name, "ignore-dependencies", &settings)?;
+        manager.start_transient(name, "ignore-dependencies", &settings)?;
     }
     let (mut replaced, mut has_changed) = (replaced(name)?, false);
     for UnitFile { path, text } in unit
@@ -89,19 +98,22 @@ pub(super) fn install(unit: &UnitFiles) -> io::Result<()> {
         .iter()
         .filter(|file| is_brought(name, &file.path))
     {
-        let before = fs::read_to_string(view::on_host(path)).unless_gone()?;
+        let before = manager
+            .assume()
+            .and_then(|_user| paths::read_text(&view::on_host(path)))?;
         if before.as_ref() == Some(text) {
             continue;
         }
-        if !path.starts_with(TRANSIENT) && replaced.iter().all(|(known, _)| known != path) {
+        let is_transient = path.starts_with(transient_file(name).with_file_name(""));
+        if !is_transient && replaced.iter().all(|(known, _)| known != path) {
             replaced.push((path.clone(), before));
             record(name).store(&serde_json::to_string(&replaced)?)?;
         }
-        write(path, text)?;
+        write(manager, path, Some(text))?;
         has_changed = true;
     }
     match has_changed {
-        true => Manager::System.reload()?.wait(),
+        true => manager.reload()?.wait(),
         false => Ok(()),
     }
 }
@@ -109,10 +121,7 @@ pub(super) fn install(unit: &UnitFiles) -> io::Result<()> {
 /// Undoes [`install`] for a service that has stopped. The caller reloads systemd.
 pub(super) fn remove(name: &str) -> io::Result<()> {
     for (path, before) in replaced(name)? {
-        match before {
-            Some(text) => write(&path, &text)?,
-            None => drop(fs::remove_file(view::on_host(&path)).unless_gone()?),
-        }
+        write(Manager::of(name), &path, before.as_deref())?;
     }
     record(name).unlink()
 }

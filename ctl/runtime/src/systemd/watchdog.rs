@@ -16,7 +16,7 @@ use std::io;
 
 /// Returns the timeout of the running service `name` in microseconds, if it is watched.
 pub(super) fn timeout_us(name: &str) -> io::Result<Option<u64>> {
-    let timeout = Manager::System.value(name, "Service", "WatchdogUSec")?;
+    let timeout = Manager::of(name).value(name, "Service", "WatchdogUSec")?;
     Ok(Some(timeout).filter(|timeout| ![0, u64::MAX].contains(timeout)))
 }
 
@@ -51,6 +51,6 @@ fn set(name: &str, timeout_us: &str) -> io::Result<()> {
         main => Some(main),
     };
     sender.map_or(Ok(()), |pid| {
-        notify(pid, &format!("WATCHDOG_USEC={timeout_us}"))
+        notify(name, pid, &format!("WATCHDOG_USEC={timeout_us}"))
     })
 }

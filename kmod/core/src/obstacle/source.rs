@@ -112,7 +112,7 @@ obstacles! {
         "stop it (systemctl stop --job-mode=ignore-requirements UNIT) or remove its Upholds=; start it there afterwards";
     USER_SERVICE, Refusal, Source, "T20", "user-service",
         "{object} is a systemd user service, which systemd would start again or run hooks for after the migration",
-        "disable it or remove that setting (systemctl --user), or run it as a system service with User=";
+        "have root migrate it with its unit, or disable it and remove Restart= and its hooks (systemctl --user)";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
         "{object} is migrated: it and its volumes are removed from its engine here and added on the destination",
         "nothing to do; `pmigctl set-aside` lists the files that this host keeps, and journal logs stay here";

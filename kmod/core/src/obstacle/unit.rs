@@ -13,6 +13,9 @@ obstacles! {
     SERVICE_STATE, Refusal, Source, "T20", "service-state",
         "systemd holds state of the service that cannot be migrated: {object}",
         "stop the service here, and start it on the destination";
+    EXIT_STATUS_LOST, Risk, Source, "T20", "exit-status-lost",
+        "the user's systemd would be no parent of {object}, and take a crash for a clean exit",
+        "use Restart=always, KillMode=control-group and no exit hooks, or run it as a system service with User=";
     SERVICE_CONDITION, Refusal, Destination, "T20", "service-condition",
         "the unit could not be started again on the destination: {object}",
         "meet that condition there, or remove it from the unit";

@@ -15,6 +15,7 @@ use pmig_host::found::Found;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_host::process::cgroup_directory;
+use pmig_host::unit_name;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
@@ -168,7 +169,7 @@ fn drop_future_mounts(tree: &mut Tree, mut directories: Vec<PathBuf>) -> Vec<Vec
     directories.extend(data::items(tree).iter().map(|item| item.path.clone()));
     let name = tree
         .service()
-        .map(|service| service.name.clone())
+        .map(|service| unit_name::local(&service.name).to_owned())
         .unwrap_or_default();
     let is_future = |path: &[u8]| {
         let path = path_of(path);

@@ -13,6 +13,7 @@ use crate::survey::Survey;
 use pmig_core::obstacle;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
+use pmig_host::unit_name;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -138,7 +139,7 @@ impl HostMachine {
         let mut leaving = None;
         // The client of its container ends here, and another attaches there.
         let has_launcher = discovery.is_some_and(|discovery| discovery.workload.launcher.is_some());
-        let mut parted = None;
+        let (mut parted, mut of_user) = (None, Vec::new());
         let mut causes = NamespaceCauses::default();
         let mut selector = Selector {
             machine: self,
@@ -154,6 +155,14 @@ impl HostMachine {
             vforked.mark(&mut tree);
             tree.copied.is_checkpoint = options.is_checkpoint;
             let mut container = find_supervisors(&mut tree, pids)?;
+            // Only root moves a unit and its data, and the balancer must not take a daemon for a job of its user.
+            let is_job = plan.user.is_some() || plan.is_unattended;
+            for ServiceImage { name, .. } in tree.services.iter().filter(|_| is_job) {
+                let refusal = unit_name::split(name)
+                    .0
+                    .map(|_| &obstacle::source::USER_SERVICE);
+                of_user.extend(refusal.map(|refusal| Found::new(refusal, name)));
+            }
             data::set_workload(
                 &mut tree,
                 discovery.map(|discovery| discovery.workload.clone()),
@@ -238,7 +247,7 @@ impl HostMachine {
             leaving = container.filter(|_| !options.is_checkpoint);
         }
         drop(still);
-        selector.found.extend(parted);
+        selector.found.extend(parted.into_iter().chain(of_user));
         if let Some(container) = leaving.filter(|_| !has_launcher) {
             selector.found.extend(supervisor::obstacles(
                 &container.image,

@@ -17,6 +17,7 @@ use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
 use pmig_host::paths::path_of;
+use pmig_host::unit_name;
 use pmig_relay::spec::Endpoint;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::Properties;
@@ -99,6 +100,10 @@ pub fn hindrance_on_host(tree: &Tree, map: &IdMap) -> io::Result<Option<&'static
     let Some(workload) = data::workload(tree) else {
         return Ok(None);
     };
+    let (user, _) = unit_name::split(&workload.name);
+    if user.is_some_and(|uid| map.users.contains_key(&uid)) {
+        return Ok(Some("it knows its user's systemd by that number"));
+    }
     let is_left = |mount: &MountInfo| {
         (KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
             && workload

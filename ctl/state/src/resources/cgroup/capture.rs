@@ -15,6 +15,7 @@ use crate::resources::namespaces::capture::own_cgroup;
 use pmig_host::process::cgroup_directory;
 use pmig_host::process::is_removed;
 use pmig_host::process::CGROUPS;
+use pmig_host::unit_name;
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
@@ -52,7 +53,7 @@ pub(crate) fn root(tree: &Tree, tid: u32) -> io::Result<Option<PathBuf>> {
     let mut around = own.ancestors();
     let found = tree
         .service()
-        .and_then(|service| around.find(|path| path.ends_with(&service.name)));
+        .and_then(|service| around.find(|path| path.ends_with(unit_name::local(&service.name))));
     Ok(found.map(Path::to_owned))
 }
 

@@ -7,6 +7,7 @@ use crate::image::tree::Tree;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_host::process::CGROUPS;
+use pmig_host::unit_name;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
@@ -25,7 +26,9 @@ use std::path::PathBuf;
 pub(crate) fn is_in_own_cgroups(tree: &Tree, path: &[u8]) -> bool {
     let path = path_of(path);
     let is_own = match (tree.service(), &tree.group_place) {
-        (Some(service), _) => path.iter().any(|part| part == service.name.as_str()),
+        (Some(service), _) => path
+            .iter()
+            .any(|part| part == unit_name::local(&service.name)),
         (None, Some(place)) => {
             path.starts_with(Path::new(CGROUPS).join(names::unescape_path(&place.path)))
         }

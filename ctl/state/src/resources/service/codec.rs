@@ -5,6 +5,7 @@ use crate::image::error::ImageError;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
+use pmig_host::unit_name;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_runtime::systemd::image::UnitImage;
 use pmig_wire::record::Kind;
@@ -20,6 +21,7 @@ const MAX_NAME: usize = 255;
 /// Returns whether `name` is a valid service unit name.
 fn is_name(name: &str) -> bool {
     let is_good = |letter: char| letter.is_ascii_alphanumeric() || r":-_.\@".contains(letter);
+    let name = unit_name::local(name);
     let stem = name.strip_suffix(".service").unwrap_or_default();
     !stem.is_empty() && name.len() <= MAX_NAME && name.chars().all(is_good)
 }
@@ -96,7 +98,12 @@ mod tests {
 
     #[test]
     fn only_service_unit_names_are_accepted() {
-        for good in ["a.service", "postgresql@17-main.service", r"a\x2db.service"] {
+        for good in [
+            "a.service",
+            "user@7/a.service",
+            "postgresql@17-main.service",
+            r"a\x2db.service",
+        ] {
             assert!(is_name(good), "{good}");
         }
         let long = format!("{}.service", "a".repeat(MAX_NAME));
@@ -105,6 +112,7 @@ mod tests {
             ".service",
             "a.scope",
             "../a.service",
+            "user@7/../a.service",
             "a b.service",
             &long,
         ] {

@@ -40,7 +40,8 @@ pub(crate) fn describe(tree: &mut Tree) {
             held::duplicate(tree.file(end.id())?, holder.name(), CaptureMode::Running).ok()?;
         let peer = getpeername::<UnixAddr>(copy.as_raw_fd()).ok()?;
         let (path, kind) = (peer.path()?, end.socket.kind.get());
-        let service = if endpoint(tree, SERVICE_MANAGER) == Some((path.to_str()?, kind)) {
+        let service = if endpoint(tree, SERVICE_MANAGER) == Some((path.to_str()?.to_owned(), kind))
+        {
             SERVICE_MANAGER
         } else {
             service(path, kind)? as u32

@@ -4,6 +4,7 @@
 use crate::image::error::ImageError;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
+use pmig_runtime::systemd::service::notify_socket;
 use pmig_wire::record::Kind;
 use pmig_wire::syslog::LogService;
 use pmig_wire::syslog::SERVICE_MANAGER;
@@ -11,10 +12,12 @@ use pmig_wire::unix::DATAGRAM;
 use std::collections::HashSet;
 
 /// Returns the path and the type of the socket that a record's `service` stands for. Only a service has a service manager.
-pub(super) fn endpoint(tree: &Tree, service: u32) -> Option<(&'static str, u32)> {
+pub(super) fn endpoint(tree: &Tree, service: u32) -> Option<(String, u32)> {
     match service {
-        SERVICE_MANAGER => tree.service().map(|_| ("/run/systemd/notify", DATAGRAM)),
-        log => LogService::from_wire(log).map(|log| (log.path(), log.kind())),
+        SERVICE_MANAGER => tree
+            .service()
+            .map(|service| (notify_socket(&service.name), DATAGRAM)),
+        log => LogService::from_wire(log).map(|log| (log.path().to_owned(), log.kind())),
     }
 }
 

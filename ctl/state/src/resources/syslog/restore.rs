@@ -25,8 +25,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         .iter()
         .filter_map(|own| Some(endpoint(tree, own.service.get())?.0));
     for path in paths.collect::<BTreeSet<_>>() {
-        if !fs::metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
-            report.add(&destination::LOG_MISSING, path.to_owned());
+        if !fs::metadata(&path).is_ok_and(|found| found.file_type().is_socket()) {
+            report.add(&destination::LOG_MISSING, path);
         }
     }
 }
@@ -57,9 +57,12 @@ pub(crate) fn connect(
     let mut list = List::new();
     let (place, length) = address(&mut list, path.as_bytes());
     let what = format!("connect to {path}");
-    // The journal attributes lines to the effective user that connected (`SO_PEERCRED`).
+    // The journal attributes lines to the effective user that connected (`SO_PEERCRED`). A user chooses where the path of his
+    // manager leads.
     let user = match restorer.opener_of(own.file.get())? {
-        Opener::User { uid, gid } if is_stream => Some((uid, gid)),
+        Opener::User { uid, gid } if is_stream || path.starts_with("/run/user/") => {
+            Some((uid, gid))
+        }
         _ => None,
     };
     if let Some((uid, gid)) = user {
