@@ -102,6 +102,13 @@ def linked_at_shutdown() -> None:
     reboot()
     assert is_active(0, "unrelated") and not is_active(0, "application")
 
+    # Once the database listens, anything may be its client.
+    start({"database": "ExecStart=\nExecStart=/usr/bin/python3 -m http.server --bind 127.0.0.1 --directory /usr/share/doc 3306", "idle": ""})
+    until(SERVER, "ss -Hltn sport 3306 | grep .")
+    reboot()
+    assert not is_active(0, "idle")
+    run(SERVER, "systemctl start idle && systemctl is-active idle")
+
 
 def interrupted() -> None:
     start({"hurried": ""})

@@ -26,6 +26,7 @@ use pmig_agent::drain::run::Host;
 use pmig_agent::explain::Explainer;
 use pmig_agent::history::History;
 use pmig_agent::host::machine::read_only;
+use pmig_agent::membership;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
@@ -358,6 +359,10 @@ impl Host for LocalHost<'_> {
         }
         group::find(roots, &self.context.config.read()?)
             .map_err(pmig_proto::system_error("the services and containers"))
+    }
+
+    fn has_listener(&self, member: &Target) -> Result<bool, Failure> {
+        membership::has_listener(member).map_err(pmig_proto::system_error("the sockets"))
     }
 
     fn links(&self, member: &Target) -> Result<Vec<String>, Failure> {

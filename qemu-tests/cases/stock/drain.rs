@@ -13,7 +13,7 @@ pub(super) fn cases() -> Vec<Case> {
             "maintenance",
         ),
         (
-            "linked_members_stay_together: at shutdown an application stays with its refused database",
+            "linked_members_stay_together: at shutdown an application stays with its refused database, even if it is idle",
             "linked_at_shutdown",
         ),
         (

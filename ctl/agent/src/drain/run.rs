@@ -258,6 +258,8 @@ mod tests {
         is_last_chance: bool,
         /// Each first member needs the second.
         needs: Vec<(u32, u32)>,
+        /// The members that have a listener.
+        servers: Vec<u32>,
     }
 
     impl FakeHost {
@@ -279,6 +281,10 @@ mod tests {
 
         fn is_last_chance(&self) -> bool {
             self.is_last_chance
+        }
+
+        fn has_listener(&self, member: &Target) -> Result<bool, Failure> {
+            Ok(self.servers.contains(&member.pid()))
         }
 
         fn links(&self, member: &Target) -> Result<Vec<String>, Failure> {
@@ -469,6 +475,28 @@ mod tests {
             report.processes.retain(|item| !item.outcome.stayed());
             let moved = report.processes.iter().map(|item| item.pid);
             assert_eq!(Vec::from_iter(moved), [20, 21]);
+        }
+    }
+
+    #[test]
+    fn at_shutdown_nothing_leaves_a_server_behind() {
+        for culprit in [REFUSED_THERE, FAILS] {
+            for (servers, needs, expected) in [
+                (vec![culprit], vec![], &[][..]),
+                (vec![20], vec![(20, culprit)], &[]),
+                (vec![20], vec![], &[5, 20]),
+            ] {
+                let host = FakeHost {
+                    is_last_chance: true,
+                    servers,
+                    needs,
+                    ..FakeHost::default()
+                };
+                let mut report = plan_for(1, &[5, culprit, 20].map(contained), &host).run(&host);
+                report.processes.retain(|item| !item.outcome.stayed());
+                let moved = report.processes.iter().map(|item| item.pid);
+                assert_eq!(Vec::from_iter(moved), expected, "{:?}", host.servers);
+            }
         }
     }
 

@@ -66,6 +66,11 @@ pub trait Host: Sync {
         Ok(Vec::new())
     }
 
+    /// Returns whether a member of the group waits for clients.
+    fn has_listener(&self, _member: &Target) -> Result<bool, Failure> {
+        Ok(false)
+    }
+
     /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
         None
@@ -85,6 +90,10 @@ pub trait Host: Sync {
         thread::sleep(PAUSE);
     }
 }
+
+/// The part of a group that has all its listeners. No PID has this number. Any member may be an idle client of any server, and
+/// nothing tells, so no other part leaves before this one.
+const SERVERS: u32 = 0;
 
 /// The state shared by the threads of a drain, one per destination.
 pub(super) struct Work<'a> {
@@ -129,13 +138,22 @@ impl<'a> Work<'a> {
 
     /// Numbers the parts of a group that have no link to each other. Returns the number of each member by its PID.
     fn parts_of(&self, group: &[&mut Item]) -> Result<HashMap<u32, u32>, Failure> {
-        let mut parts: HashMap<u32, u32> = group.iter().map(|item| (item.pid, item.pid)).collect();
+        let mut parts = HashMap::new();
+        for item in group {
+            let listens = item
+                .member
+                .as_ref()
+                .map(|member| self.host.has_listener(member));
+            let is_server = listens.transpose()? == Some(true);
+            parts.insert(item.pid, if is_server { SERVERS } else { item.pid });
+        }
         for item in group {
             let links = item.member.as_ref().map(|member| self.host.links(member));
             let links = links.transpose()?.unwrap_or_default();
             for other in group {
                 if other.workload.iter().any(|name| links.contains(name)) {
-                    let (kept, merged) = (parts[&item.pid], parts[&other.pid]);
+                    let (first, second) = (parts[&item.pid], parts[&other.pid]);
+                    let (kept, merged) = (first.min(second), first.max(second));
                     for part in parts.values_mut().filter(|part| **part == merged) {
                         *part = kept;
                     }
@@ -156,11 +174,15 @@ impl<'a> Work<'a> {
         if !has_stayed(group) || group.iter().all(|item| part(item) == part(group[0])) {
             return;
         }
+        let culprits = group.iter().filter(|item| holds_back(item));
+        let held: HashSet<u32> = culprits.map(|item| part(item)).collect();
+        if held.contains(&SERVERS) {
+            tracing::warn!("a member with a listener stays, and so do all that may be its clients");
+            return;
+        }
         tracing::warn!(
             "the group cannot move whole: members without a link to the cause move before the shutdown stops them"
         );
-        let culprits = group.iter().filter(|item| holds_back(item));
-        let held: HashSet<u32> = culprits.map(|item| part(item)).collect();
         group.sort_by_key(|item| (held.contains(&part(item)), part(item)));
         let movable = group.partition_point(|item| !held.contains(&part(item)));
         let offers: Vec<_> = match (1..group.len()).contains(&movable) {
@@ -172,6 +194,14 @@ impl<'a> Work<'a> {
         for members in offers {
             self.offer(members, destinations.to_vec());
             self.offer_parts(members, parts, destinations);
+            let has_left =
+                |item: &Item| matches!(item.outcome, Outcome::Moved { .. } | Outcome::WouldMove);
+            if members
+                .iter()
+                .any(|item| part(item) == SERVERS && !has_left(item))
+            {
+                return;
+            }
         }
     }
 

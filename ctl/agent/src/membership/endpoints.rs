@@ -34,6 +34,8 @@ pub(super) struct Endpoints {
     local: HashSet<Endpoint>,
     peers: HashSet<Endpoint>,
     pub(super) addresses: BTreeSet<IpAddr>,
+    /// Whether one of them waits for clients.
+    pub(super) has_listener: bool,
 }
 
 impl Endpoints {
@@ -54,6 +56,8 @@ pub(super) struct Tables {
     namespaces: HashSet<u64>,
     /// The local end and the peer, by inode.
     sockets: HashMap<u64, (Endpoint, Option<Endpoint>)>,
+    /// The inodes of those that are bound and have no peer.
+    listeners: HashSet<u64>,
 }
 
 impl Tables {
@@ -75,6 +79,8 @@ impl Tables {
                 let Some(&(local, peer)) = inode.and_then(|inode| self.sockets.get(&inode)) else {
                     continue;
                 };
+                endpoints.has_listener |=
+                    inode.is_some_and(|inode| self.listeners.contains(&inode));
                 endpoints.local.insert(local);
                 endpoints.peers.extend(peer);
                 if let Endpoint::Tcp(address, ..) | Endpoint::Udp(address) = local {
@@ -95,6 +101,11 @@ impl Tables {
             )
         };
         for table in net_tables::<TcpNetEntries>(["tcp", "tcp6"])? {
+            let unconnected = table
+                .0
+                .iter()
+                .filter(|entry| entry.remote_address.port() == 0);
+            self.listeners.extend(unconnected.map(|entry| entry.inode));
             self.sockets.extend(table.0.iter().map(|entry| {
                 (
                     entry.inode,
@@ -103,6 +114,11 @@ impl Tables {
             }));
         }
         for table in net_tables::<UdpNetEntries>(["udp", "udp6"])? {
+            let unconnected = table
+                .0
+                .iter()
+                .filter(|entry| entry.remote_address.port() == 0);
+            self.listeners.extend(unconnected.map(|entry| entry.inode));
             self.sockets.extend(table.0.iter().map(|entry| {
                 (
                     entry.inode,
@@ -118,6 +134,8 @@ impl Tables {
             unix_diag::all().map_err(|error| io::Error::other(format!("unix_diag: {error}")))?;
         for (inode, facts) in all {
             let peer = (facts.peer != 0).then_some(Endpoint::Unix(facts.peer));
+            self.listeners
+                .extend((facts.has_name && peer.is_none()).then_some(inode));
             self.sockets.insert(inode, (Endpoint::Unix(inode), peer));
         }
         Ok(())
@@ -154,11 +172,12 @@ mod tests {
             TcpStream::connect(listener.local_addr()?)?,
             UnixStream::pair()?,
         );
-        let ends: [OwnedFd; 4] = [
+        let ends: [OwnedFd; 5] = [
             client.into(),
             listener.accept()?.0.into(),
             left.into(),
             right.into(),
+            listener.into(),
         ];
         let hold = |end| {
             Command::new("cat")
@@ -173,6 +192,11 @@ mod tests {
             all.push(tables.endpoints_of(&[holder.id()])?);
             holder.wait()?;
         }
+        let listening = all.iter().map(|endpoints| endpoints.has_listener);
+        assert_eq!(
+            Vec::from_iter(listening),
+            [false, false, false, false, true]
+        );
         for (first, second) in [(0, 1), (1, 0), (2, 3), (3, 2)] {
             assert_eq!(
                 all[first].link(&all[second], "a").as_deref(),

@@ -58,6 +58,14 @@ pub fn belonging_to(targets: &[Target], config: &Config) -> io::Result<Vec<Linke
     Ok(search.into_members())
 }
 
+/// Returns whether a process of `member` waits for clients, on any port or socket file.
+pub fn has_listener(member: &Target) -> io::Result<bool> {
+    let pids = process_tree::below(&targets::roots(&targets::try_settled(member)?)?)?;
+    Ok(endpoints::Tables::default()
+        .endpoints_of(&pids)?
+        .has_listener)
+}
+
 /// The members that have been found so far.
 #[derive(Default)]
 pub(crate) struct Search(Vec<(Linked, Option<Container>)>);

@@ -19,7 +19,8 @@ const UNIX_DIAG_ICONS: u16 = 3;
 /// A unix socket. One that is closed or not yet accepted has the inode number 0.
 #[derive(Debug, Default)]
 pub struct UnixFacts {
-    pub(super) has_name: bool,
+    /// Whether it is bound, or was accepted by one that is.
+    pub has_name: bool,
     /// The inode number of its peer, or 0.
     pub peer: u64,
     /// The clients in its accept queue, in order.
