@@ -206,21 +206,21 @@ fn notes(cluster: &Cluster) -> Result<()> {
     for guest in [source, destination] {
         guest.run_ok(&format!("mkdir {CGROUPS}/admin"))?;
     }
-    let pid = start("sh -c 'echo 0 >/proc/self/loginuid; exec \"$@\"' sh setpriv --reuid=daemon --regid=daemon --init-groups")?;
+    let pid = start("sh -c 'echo 0 >/proc/self/loginuid; exec \"$@\"' sh setpriv --reuid=user --regid=user --init-groups")?;
     source.run_ok(&format!("echo {pid} >{CGROUPS}/admin/tasks"))?;
     let told = source.run_ok(&format!(
-        "runuser -u daemon -- {TOOL} migrate --json {pid} node2"
+        "runuser -u user -- {TOOL} migrate --json {pid} node2"
     ))?;
     contains(
         &told,
         &[
-            "the login UID 0 becomes 1",
+            "the login UID 0 becomes 1000",
             "name=pmigtest:/admin (Permission denied",
         ],
     )?;
     let there = &serde_json::from_str::<serde_json::Value>(&told)?["destination_pid"];
     destination.run_ok(&format!(
-        "grep -qx 1 /proc/{there}/loginuid && grep -q 'name=pmigtest:/$' /proc/{there}/cgroup"
+        "grep -qx 1000 /proc/{there}/loginuid && grep -q 'name=pmigtest:/$' /proc/{there}/cgroup"
     ))?;
     end(destination, there)?;
 

@@ -246,8 +246,10 @@ impl Builder {
         }
         for guest in &guests {
             guest.wait_ready()?;
-            // Many cases act as `nobody`, and agents refuse a user who cannot log in.
-            guest.run_ok("sed -i '/^nobody:/s,[^:]*$,/bin/sh,' /etc/passwd")?;
+            // Many cases act as `nobody`, and agents refuse a user who cannot log in. Others need the same mtime in all guests.
+            guest.run_ok(
+                "cd /etc; sed -i '/^nobody:/s,[^:]*$,/bin/sh,' passwd && touch -r group passwd",
+            )?;
         }
         Ok(Cluster {
             idle_agents: Mutex::default(),

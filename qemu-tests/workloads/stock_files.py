@@ -78,7 +78,7 @@ def writes() -> None:
             job.move(host)
         run(1, "touch /run/pmig-stop")
         job.wait_for_end()
-        assert run(1, f"cat {WORK}/log {WORK}/result") == "lost [] ."
+        assert (found := run(1, f"cat {WORK}/log {WORK}/result")) == "lost [] .", found
     finally:
         for host in (0, 1):
             run(host, f"rm -rf {WORK} /run/pmig-stop /dev/shm/pmig-mapped")
