@@ -146,9 +146,11 @@ pub(crate) fn fate(tree: &Tree) -> StaleCopies {
     let coming = tree.files.iter().filter(|of| of.can_be_offered());
     let mut settled: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
     let mut fate = StaleCopies::default();
+    // The copies of two hosts may have the same inode number, above all on tmpfs. A file here accounts for only one record.
+    let mut accounted = HashSet::new();
     for one in &tree.remnants {
         let now = Stamp::of_path(&one.path).ok().flatten();
-        if !now.as_ref().is_some_and(|now| now.is_of(one)) {
+        if !(now.as_ref().is_some_and(|now| now.is_of(one)) && accounted.insert(&one.path)) {
             fate.elsewhere.push(one.clone());
         }
         if let Some(now) = now.filter(|now| is_unchanged(tree, now, one)) {
@@ -164,6 +166,7 @@ pub(crate) fn fate(tree: &Tree) -> StaleCopies {
 mod tests {
     use super::*;
     use crate::golden;
+    use std::os::fd::AsFd;
 
     const RELEASED: &str = "run/remnants/4026532001";
 
@@ -199,6 +202,17 @@ mod tests {
         assert_eq!(fate(&tree).removed[0].0, tree.remnants[0].path);
         fs::write(&file, "newer")?;
         assert!(fate(&tree).removed.is_empty());
+        Ok(())
+    }
+
+    #[test]
+    fn another_hosts_copy_with_the_same_inode_number_keeps_its_record() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let path = file.path().as_os_str().as_encoded_bytes();
+        let copy = StaleCopy::of(path, &pmig_sys::file::status_of(file.as_fd())?);
+        let mut tree = Tree::default();
+        tree.remnants.extend([copy.clone(), copy.clone()]);
+        assert_eq!(fate(&tree).elsewhere, [copy]);
         Ok(())
     }
 
