@@ -20,6 +20,7 @@ use crate::drain::workers::Work;
 use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
+use pmig_host::unit_name;
 use pmig_proto::Failure;
 use pmig_runtime::systemd::service;
 use pmig_sys::sync::lock;
@@ -161,6 +162,12 @@ impl Drain {
         let report = &mut self.report;
         report.dry_run = is_dry;
         let mut rest: Vec<Vec<&mut Item>> = Vec::new();
+        // The services of each user are a group of their own, so that he cannot hold back those of others.
+        let user = |item: &Item| {
+            item.workload
+                .as_deref()
+                .and_then(|name| unit_name::split(name).0)
+        };
         for item in &mut report.processes {
             // The group is tried whole, whichever member the plan has refused.
             if item.member.is_some()
@@ -173,10 +180,11 @@ impl Drain {
                 )
             {
                 (item.outcome, item.destination) = (Outcome::NotTried, None);
-                match rest
-                    .iter_mut()
-                    .find(|batch| item.member.is_some() && batch[0].member.is_some())
-                {
+                match rest.iter_mut().find(|batch| {
+                    item.member.is_some()
+                        && batch[0].member.is_some()
+                        && user(item) == user(batch[0])
+                }) {
                     Some(group) => group.push(item),
                     None => rest.push(vec![item]),
                 }
