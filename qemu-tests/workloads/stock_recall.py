@@ -120,12 +120,14 @@ def docker() -> None:
     prepare("docker")
     run(1, "systemctl stop docker.service containerd.service && systemctl start docker.socket")
     count("docker")
+    # An earlier case may have left the files of another container of that name.
+    earlier = copies(1, "container:docker/box")
     run(0, "pmigctl --json drain --temporary --to node2")
     run(1, "docker image inspect box")
     run(0, "pmigctl undrain --recall")
     assert run(1, "systemctl show --value --property ActiveState docker containerd").split() == ["inactive"] * 2
     assert run(1, "docker ps --all --quiet && docker images --quiet") == ""
-    assert copies(1, "container:docker/box") == []
+    assert copies(1, "container:docker/box") == earlier
     run(0, "docker rm --force box && docker rmi box")
 
 
