@@ -7,6 +7,8 @@ pub mod container;
 
 pub mod systemd;
 
+mod activation;
+
 pub mod bwrap;
 pub mod docker;
 pub mod lxc;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A client of the Docker Engine API.
 
+use crate::activation;
 use crate::container::http;
 use crate::container::http::encoded;
 use crate::container::http::read_body;
 use crate::container::json;
-use crate::docker::activation;
 use pmig_host::view;
 use serde_json::Value;
 use std::io;
@@ -13,6 +13,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 pub(super) const SOCKET: &str = "/run/docker.sock";
+/// In the order in which they stop.
+pub(super) const UNITS: [&str; 2] = ["docker.service", "containerd.service"];
 /// It exists while dockerd runs.
 pub(super) const PID_FILE: &str = "/run/docker.pid";
 
@@ -27,7 +29,7 @@ pub(super) fn open(request: &str, body: Option<&Value>) -> io::Result<UnixStream
     let send = || http::open(Path::new(SOCKET), request, body, message);
     match is_running()? {
         true => send(),
-        false => activation::record(send),
+        false => activation::record(&UNITS, send),
     }
 }
 

@@ -6,7 +6,6 @@
 //! [shim](shim) whose `runc` is pmig's wrapper. The [log](crate::container::log) is copied, and so is an [image](image) that it lacks. A
 //! client in the foreground [stays attached](crate::lifecycle::attach).
 
-mod activation;
 mod api;
 mod clients;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Remembers what pmig has added to Docker for an arriving container, and takes that away again after a visit.
 
+use crate::activation;
 use crate::container::json::text;
-use crate::docker::activation;
 use crate::docker::api;
 use crate::docker::image::DIGEST;
 use pmig_host::view;
@@ -46,8 +46,12 @@ pub(super) fn stop_if_idle() -> io::Result<()> {
         && api::call("GET /containers/json", None)?
             .as_array()
             .is_some_and(Vec::is_empty);
-    match is_idle {
-        true => activation::stop(),
-        false => Ok(()),
+    for unit in api::UNITS {
+        // dockerd needs containerd.
+        if !is_idle || !activation::has_started(unit)? {
+            break;
+        }
+        activation::stop(unit)?;
     }
+    Ok(())
 }

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A client of the REST API of Incus.
 
+use crate::activation;
 use crate::container::http;
+use crate::container::json;
 use crate::container::json::text;
 use pmig_host::view;
 use serde_json::Value;
@@ -10,6 +12,8 @@ use std::path::Path;
 
 /// incusd takes the first if that exists.
 const SOCKETS: [&str; 2] = ["/run/incus/unix.socket", "/var/lib/incus/unix.socket"];
+
+const UNIT: &str = "incus.service";
 
 /// Seconds that one request waits for an operation.
 const WAIT: u32 = 10;
@@ -22,7 +26,8 @@ fn send(request: &str, body: Option<&Value>) -> io::Result<Value> {
         old
     };
     let message = |error: &Value| format!("Incus: {}", text(error, "/error"));
-    match http::read_body(http::open(socket, request, body, message)?)? {
+    let open = || http::open(socket, request, body, message);
+    match http::read_body(activation::record(&[UNIT], open)?)? {
         // Each response has a body, but a wait sends its head at once.
         Value::Null => Err(io::Error::other(format!(
             "incusd has gone away during {request}"
@@ -53,6 +58,21 @@ pub(super) fn call(request: &str, body: Option<&Value>) -> io::Result<Value> {
             }
         }
     }
+}
+
+/// Stops the daemon if pmig has started it, unless an instance runs.
+pub(super) fn stop_if_idle() -> io::Result<()> {
+    if !activation::has_started(UNIT)? {
+        return Ok(());
+    }
+    let instances = call("GET /1.0/instances?recursion=1&all-projects=true", None)?;
+    let mut instances = json::list(&instances, "").iter();
+    if instances.any(|instance| instance["status"] != "Stopped") {
+        return Ok(());
+    }
+    // As `incus admin shutdown`. After a mere SIGTERM, its bridges and their dnsmasq would stay.
+    call("PUT /internal/shutdown", None)?;
+    activation::stop(UNIT)
 }
 
 /// Returns the object at `path`, unless that is missing.

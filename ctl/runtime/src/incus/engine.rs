@@ -188,6 +188,10 @@ impl Engine for Incus {
         instance.set(&own, config)
     }
 
+    fn end_visit(&self, _name: &str) -> io::Result<()> {
+        api::stop_if_idle()
+    }
+
     fn restarts_at_boot(&self) -> bool {
         true
     }
