@@ -145,6 +145,10 @@ def client_units(engine):
     with image(engine, (0, 1)):
         run(1, f"mkdir -p {WORK}")
         with unit(engine, f"{engine} run --name box --network none tools sleep 9999"):
+            # A container that moves with its unit leaves no deputy for another client.
+            with subprocess.Popen([engine, "wait", "box"]) as client:
+                until(0, f"{TOOL} explain container:{engine}/box 2>&1 | grep 'outside box.service.*container-awaited'")
+                client.kill()
             moves_with_its_unit(engine)
         for command in [f"sh -c '{engine} start -a box; exit'", f"sh -c '{engine} start box; exec {engine} wait box'"]:
             ask("run", 0, f"{engine} kill box; {engine} stop -t 0 box")

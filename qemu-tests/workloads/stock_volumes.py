@@ -101,16 +101,16 @@ def target(engine):
     return f"container:{'podman@user' if engine == ROOTLESS else engine}/box"
 
 
-def migrate(engine):
-    return json.loads(ask("run", 0, f"{TOOL} migrate --json {target(engine)} node2 2>/dev/null")[1])
+def migrate(engine: str, options: str = "") -> dict:
+    return json.loads(ask("run", 0, f"{TOOL} migrate --json {options} {target(engine)} node2 2>/dev/null")[1])
 
 
 def codes(report):
     return {obstacle["code"] for obstacle in report.get("error", report)["obstacles"]}
 
 
-def moves(engine):
-    report = migrate(engine)
+def moves(engine: str, options: str = "") -> None:
+    report = migrate(engine, options)
     assert "error" not in report and "container-remains" not in codes(report), report
 
 
@@ -321,7 +321,8 @@ def self_removing_container_is_kept(engine):
     root = root_of(engine, 0)
     before = look(0, f"{root}/data")
     Path(root, "etc/hosts").write_text("10.1.2.3 far")
-    moves(engine)
+    assert engine == ROOTLESS or "hosts-edited" in codes(migrate(engine, "--dry-run"))
+    moves(engine, "--accept hosts-edited")
     assert Path(kept()["writable layer"]["path"], "pmig-etc-hosts").read_text() == "10.1.2.3 far"
     assert_same(before, look(1, root_of(engine, 1) + "/data"))
     has_nothing(engine, 0)

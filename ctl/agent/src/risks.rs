@@ -42,6 +42,7 @@ pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
     }
     if plan.request.home == HomeMode::Sever {
         implied.extend([&source::DIRECTORY_STAYS, &source::LOCAL_SERVICES]);
+        implied.push(&obstacle::data::COPY_INCOMPLETE);
     }
     // To name a host is to ask that the sockets be there, and peers that do not follow get an error.
     if !plan.is_unattended || has(all, &source::ADDRESS_MOVES) {
@@ -56,6 +57,7 @@ pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
 pub(crate) fn of_recall(accepted: &[String]) -> Vec<String> {
     let undone = [
         &destination::APPARMOR_DIFFERS,
+        &destination::MOUNT_UNVERIFIED,
         &source::FILE_LOCK_LEAVES,
         &source::OVERLAY_MOVES,
         &source::PACKET_LEAVES,

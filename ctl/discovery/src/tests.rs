@@ -770,6 +770,21 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
 
 #[test]
 #[ignore = "needs root"]
+fn what_only_a_service_can_have_written_in_another_package_is_in_doubt() {
+    let mut host = Fixture::new();
+    host.install("wiki", "", "/var/lib/wiki/ /var/lib/wiki/pages/");
+    host.create(WWW, "/var/lib/wiki/pages/1");
+    let earlier = [("InactiveExitTimestamp", "1")];
+    host.start("plain.service", &[WWW], &earlier);
+    let found = host.discover("plain.service");
+    assert_eq!(summary(&found), ["Copied /var/lib/wiki/pages?"]);
+    host.start("other.service", &[WWW], &[]);
+    let found = host.discover("plain.service");
+    assert_eq!(objects(&found, "data-unclaimed").len(), 1);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn files_that_a_service_can_only_read_get_no_note() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/ /var/lib/tool/shipped");

@@ -11,6 +11,7 @@ use crate::layout::classify;
 use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
+use crate::processes::Process;
 use crate::service::Service;
 use crate::system_files;
 use crate::system_files::Signs;
@@ -58,6 +59,20 @@ struct DataFile {
     path: PathBuf,
     uid: u32,
     is_empty: bool,
+    /// In microseconds since the epoch.
+    mtime: i64,
+}
+
+impl DataFile {
+    fn new((path, inode): (PathBuf, Metadata)) -> Self {
+        Self {
+            path,
+            uid: inode.uid(),
+            is_empty: inode.len() == 0,
+            mtime: (inode.mtime().saturating_mul(1_000_000))
+                .saturating_add(inode.mtime_nsec() / 1000),
+        }
+    }
 }
 
 /// The IDs for which the search is made.
@@ -170,11 +185,7 @@ impl Area {
             if inode.is_dir() {
                 pending.extend(host.children(&path)?);
             } else if inode.is_file() && counts {
-                self.files.push(DataFile {
-                    path,
-                    uid,
-                    is_empty: inode.len() == 0,
-                });
+                self.files.push(DataFile::new((path, inode)));
             }
         }
         Ok(pending.is_empty())
@@ -239,16 +250,11 @@ fn system_areas(
             false => BTreeSet::new(),
         },
     };
-    let file = |(path, inode): (PathBuf, Metadata)| DataFile {
-        path,
-        uid: inode.uid(),
-        is_empty: inode.len() == 0,
-    };
     let area = |(path, files): (PathBuf, Vec<_>)| Area {
         is_packaged: !lists.owners(&path).is_empty(),
         is_scratch: false,
         path,
-        files: files.into_iter().map(file).collect(),
+        files: files.into_iter().map(DataFile::new).collect(),
         is_complete: true,
     };
     let found = system_files::search(host, lists, &signs, is_claimed)?;
@@ -265,11 +271,12 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
 }
 
 /// Finds the files outside the `known` paths that a service owns. Those of its system account are claimed in doubt,
-/// unless they are empty, in a package's directory or in [`SCRATCH`]. The others are more often another program's, and get notes.
+/// unless they are empty or in [`SCRATCH`]. In a package's directory they must also have been written since the service started,
+/// by an account that no `staying` process has. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
     lists: &Lists,
-    service: &Service<'_>,
+    (service, staying): (&Service<'_>, &[Process]),
     known: &[&Path],
 ) -> io::Result<(Vec<Claim>, Vec<Found>)> {
     let (mut claims, mut notes) = (Vec::<Claim>::new(), Vec::new());
@@ -281,15 +288,21 @@ pub(crate) fn of_service(
     };
     let mut areas = areas(host, lists, &reader, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
+    let started = match service.setting("InactiveExitTimestamp") {
+        "" | "0" => i64::MAX,
+        time => time.parse().map_err(io::Error::other)?,
+    };
     for area in areas {
         let mut cause = (!area.is_complete).then(|| "searched only in part".to_owned());
         for DataFile {
             path: file,
             uid,
             is_empty,
+            mtime,
         } in &area.files
         {
-            if area.is_packaged
+            let has_written = || *mtime >= started && staying.iter().all(|other| other.uid != *uid);
+            if area.is_packaged && !has_written()
                 || area.is_scratch
                 || *is_empty
                 || LOGIN_UIDS.contains(uid)

@@ -77,7 +77,8 @@ pub(crate) fn service(
             .chain(of_rivals)
             .map(|item| &item.path);
         let known = Vec::from_iter(paths.chain(&discovery.workload.left).map(PathBuf::as_path));
-        let (doubtful, notes) = unclaimed::of_service(host, &catalog.lists, &service, &known)?;
+        let (doubtful, notes) =
+            unclaimed::of_service(host, &catalog.lists, (&service, &processes.staying), &known)?;
         if !doubtful.is_empty() {
             discovery = facts.settle([claims, doubtful].concat(), overrides)?;
         }

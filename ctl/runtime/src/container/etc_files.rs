@@ -3,12 +3,17 @@
 //! addresses and name servers, and the source's engine deletes these with whatever the container has written to them.
 
 use crate::container::failures;
+use crate::container::json;
 use crate::container::json::text;
+use pmig_core::obstacle::data::HOSTS_EDITED;
+use pmig_host::found::Found;
+use pmig_proto::printable;
 use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::io;
+use std::io::Read;
 use std::path::Path;
 
 /// The key of each in `inspect`, and its name in `/etc`.
@@ -26,6 +31,40 @@ while [ $# != 0 ] && [ -d "$layer" ]; do
     shift 2
 done
 exit $status"#;
+
+/// Returns the names on each line of a hosts(5) file.
+fn host_names(hosts: &str) -> impl Iterator<Item = Vec<&str>> {
+    let entries = hosts.lines().filter_map(|line| line.split('#').next());
+    entries.map(|entry| entry.split_whitespace().skip(1).collect())
+}
+
+/// Returns the risk if the `/etc/hosts` of root's `container` has an entry that its engine does not generate. An engine may copy
+/// the entries of the host, and those of a pod name all its containers.
+pub(crate) fn edited_hosts(container: &Value) -> io::Result<Option<Found>> {
+    let mut binds = json::mounts(container, "bind");
+    if binds.any(|mount| mount["Destination"] == "/etc/hosts")
+        || !text(container, "/Pod").is_empty()
+    {
+        return Ok(None);
+    }
+    let read = |path: &str| {
+        let mut bytes = Vec::new();
+        if let Some(file) = File::open(path).unless_gone()? {
+            file.take(MAX_BYTES).read_to_end(&mut bytes)?;
+        }
+        io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let (of_host, hosts) = (read("/etc/hosts")?, read(text(container, "/HostsPath"))?);
+    let mut generated = Vec::from_iter(host_names(&of_host).flatten());
+    let added = json::list(container, "/HostConfig/ExtraHosts").iter();
+    generated.extend(added.flat_map(|entry| text(entry, "").split([':', '=', ';'])));
+    generated.extend(["/Name", "/Config/Hostname"].map(|key| text(container, key)));
+    generated.extend(["localhost", "host.containers.internal"]);
+    let is_generated = |name: &&str| generated.contains(name) || name.starts_with("ip6-");
+    let mut edits = host_names(&hosts).filter(|names| !names.iter().any(is_generated));
+    let name = edits.find_map(|names| names.first().copied());
+    Ok(name.map(|name| Found::new(&HOSTS_EDITED, printable(name))))
+}
 
 /// Returns the command that does the work of [`keep`] in the user namespace of a rootless engine.
 pub(crate) fn keep_command<'a>(container: &'a Value, layer: &'a str) -> Vec<&'a str> {
@@ -73,6 +112,29 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn an_entry_that_no_engine_generates_is_a_risk() -> io::Result<()> {
+        let hosts = tempfile::NamedTempFile::new()?;
+        let container = serde_json::json!({
+            "HostsPath": hosts.path(),
+            "Config": { "Hostname": "0f0f" },
+            "HostConfig": { "ExtraHosts": ["gateway:host-gateway"] },
+        });
+        let generated =
+            "# 1 note\n127.0.0.1\tlocalhost\nff02::1 ip6-allnodes\n\n10.88.0.1 gateway\n\
+            10.88.0.1 host.containers.internal host.docker.internal\n10.88.0.2 0f0f box\n";
+        for (edit, expected) in [("", None), ("10.0.0.5 ledger", Some("ledger"))] {
+            fs::write(&hosts, [generated, edit].concat())?;
+            let risk = edited_hosts(&container)?;
+            assert_eq!(
+                risk.as_ref()
+                    .map(|risk| (risk.obstacle.code, &*risk.object)),
+                expected.map(|name| ("hosts-edited", name))
+            );
+        }
+        Ok(())
+    }
 
     #[test]
     fn an_edit_is_kept_within_the_layer() -> io::Result<()> {

@@ -3,6 +3,7 @@
 
 use crate::compose;
 use crate::container::directories::ROOT_ROLE;
+use crate::container::etc_files;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -126,6 +127,7 @@ pub fn candidates(
             let (files, staying) = compose::belongings(image.engine, &inspected)?;
             items.extend(files);
             notes.extend(staying);
+            notes.extend(etc_files::edited_hosts(&inspected)?);
         }
         Ok(Some((items, notes)))
     })

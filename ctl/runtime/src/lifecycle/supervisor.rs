@@ -5,6 +5,7 @@
 //! A systemd service that cannot [migrate with it](super::unit) and is known to restart is refused even so, since its client also ends when the container is restarted
 //! on its new host.
 
+use crate::activation::INVOCATIONS;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::engines::Dispatch;
@@ -30,9 +31,6 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// systemd has a symlink `invocation:UNIT` here for each active unit, whose target is its `INVOCATION_ID`.
-const INVOCATIONS: &str = "/run/systemd/units";
-
 /// Returns the obstacles for the container whose init process is `init`. Unless it `protects_clients`, the user accepts that they end.
 pub fn obstacles(
     container: &ContainerImage,
@@ -45,13 +43,10 @@ pub fn obstacles(
         if let Some(engine) = container.engine.engine().foreground() {
             if found.is_empty()
                 && container.unit.is_none()
-                && (container.is_attached || engine.is_awaited(container, monitor)?)
+                && !container.is_attached
+                && engine.is_awaited(container, monitor)?
             {
-                let obstacle = match protects_clients && !container.is_attached {
-                    true => &source::CONTAINER_AWAITED,
-                    false => &source::CONTAINER_CLIENT,
-                };
-                found.push(Found::new(obstacle, &container.name));
+                found.push(of_waiting_client(&container.name, protects_clients));
             } else if found.is_empty() && engine.has_api_clients()? {
                 found.push(api_note(&container.name));
             }
@@ -61,12 +56,18 @@ pub fn obstacles(
     find().map_err(system_error("the supervisor of the container"))
 }
 
+/// Returns the obstacle for a client that gets no deputy of the container `name`.
+pub(super) fn of_waiting_client(name: &str, protects_clients: bool) -> Found {
+    match protects_clients {
+        true => Found::new(&source::CONTAINER_AWAITED, name),
+        false => Found::new(&source::CONTAINER_CLIENT, name),
+    }
+}
+
 /// Such a client does not show which container it waits for.
 fn api_note(name: &str) -> Found {
     Found {
-        message: format!(
-            "the engine's API is in use: a client that waits for {name} there will see it end"
-        ),
+        message: format!("the engine's API is in use, and shows {name} as removed from this host"),
         ..Found::new(&source::CONTAINER_CLIENT, name)
     }
 }
@@ -252,7 +253,7 @@ mod tests {
         let mut client = client("awaited")?;
         for (name, is_attached, protects, expected) in [
             ("awaited", false, true, "container-awaited"),
-            ("awaited", true, true, "container-client"),
+            ("awaited", true, true, ""),
             ("awaited", false, false, "container-client"),
             ("other", false, true, ""),
         ] {

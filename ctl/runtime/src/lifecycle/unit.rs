@@ -8,6 +8,7 @@ use crate::container::image::Container;
 use crate::container::image::EngineKind;
 use crate::container::json::text;
 use crate::engines::Dispatch;
+use crate::lifecycle::supervisor::of_waiting_client;
 use crate::lifecycle::supervisor::services_of;
 use crate::lifecycle::supervisor::session;
 use crate::systemd::launcher::WAITER;
@@ -45,7 +46,11 @@ pub struct ContainerUnit {
 
 impl ContainerUnit {
     /// Finds the service of a container, and adds the administrator's files of it to `items`.
-    pub fn of(container: &Container, items: &mut Vec<DataItem>) -> io::Result<Self> {
+    pub fn of(
+        container: &Container,
+        protects_clients: bool,
+        items: &mut Vec<DataItem>,
+    ) -> io::Result<Self> {
         let (image, mut own) = (&container.image, Self::default());
         if !service::is_managed()
             || !matches!(image.engine, EngineKind::Docker | EngineKind::Podman)
@@ -55,7 +60,7 @@ impl ContainerUnit {
         with_one_connection(|| {
             own.unit.clone_from(&image.unit);
             if own.unit.is_none() && image.pod.is_none() {
-                own.launcher = launcher(container, &mut own.found)?;
+                own.launcher = launcher(container, protects_clients, &mut own.found)?;
                 let leads = |launcher: &&Launcher| launcher.containers.first() == Some(&image.name);
                 own.unit = own
                     .launcher
@@ -127,7 +132,11 @@ fn files(name: &str) -> io::Result<Vec<DataItem>> {
         .collect())
 }
 
-fn launcher(container: &Container, found: &mut Vec<Found>) -> io::Result<Option<Launcher>> {
+fn launcher(
+    container: &Container,
+    protects_clients: bool,
+    found: &mut Vec<Found>,
+) -> io::Result<Option<Launcher>> {
     let (image, engine) = (&container.image, container.image.engine.foreground()?);
     let inspected = engine.inspect(&image.id)?;
     let (mut waiting, mut has_other_clients) = (BTreeSet::new(), false);
@@ -178,9 +187,9 @@ fn launcher(container: &Container, found: &mut Vec<Found>) -> io::Result<Option<
         None => vec![image.name.clone()],
     };
     // A container that moves with its unit leaves no deputy.
-    found.extend(has_other_clients.then(|| Found {
-        message: format!("clients of {} outside {unit} will see it end", image.name),
-        ..Found::new(&source::CONTAINER_CLIENT, &image.name)
+    found.extend(has_other_clients.then(|| {
+        let object = format!("{} (outside {unit})", image.name);
+        of_waiting_client(&object, protects_clients)
     }));
     Ok(Some(Launcher {
         unit,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Obstacles to bringing a workload's data back.
+//! Obstacles to copying all data, and to bringing it back.
 
 use super::obstacles;
 
@@ -7,4 +7,13 @@ obstacles! {
     DATA_CONFLICT, Refusal, Destination, "F2", "data-conflict",
         "both hosts have changed {object}",
         "make the two copies equal, and try again";
+    RECALL_REFUSED, Risk, Source, "F2", "recall-refused",
+        "this host would refuse the recall: {object}",
+        "remove that cause on this host";
+    COPY_INCOMPLETE, Risk, Source, "F2", "copy-incomplete",
+        "the copy of its directory would lack {object}",
+        "remove that cause; for a mount point, add --copy-dir";
+    HOSTS_EDITED, Risk, Source, "O19", "hosts-edited",
+        "the container would lose the entry for {object} that was added to its /etc/hosts",
+        "create it with --add-host instead";
 }

@@ -262,9 +262,9 @@ obstacles! {
     MOUNT_DIFFERS, Refusal, Destination, "O19", "mount-differs",
         "the bind mount {object} would not show the container the same files on the destination",
         "copy it with `rsync -a` while nothing writes to it, or use a volume or a network file system";
-    MOUNT_UNVERIFIED, Note, Destination, "O19", "mount-unverified",
-        "the files in the bind mount {object} are not compared with those at the checkpoint",
-        "nothing to do if the container can go on with the files that are there now";
+    MOUNT_UNVERIFIED, Risk, Destination, "O19", "mount-unverified",
+        "pmig cannot tell whether the container finds the same files in the bind mount {object}",
+        "make sure of that yourself, or use a volume";
     SERVICE_MISSING, Risk, Destination, "T20", "service-missing",
         "systemd on the destination cannot take over {object}: its processes would run outside a unit",
         "create a unit of that name on the destination, and leave it stopped";

@@ -57,8 +57,8 @@ obstacles! {
         "the directory {object} is copied; only what the destination lacks is sent",
         "nothing to do unless processes that stay behind also use it: the two copies will diverge";
     DIRECTORY_NOT_COPIED, Note, Source, "F2", "directory-not-copied",
-        "the directory {object} is not copied; name the directories that the program needs with --copy-dir",
-        "nothing to do unless the program opens files there by name";
+        "the directory {object} is not copied",
+        "--copy-dir copies the directories that you name";
     DIRECTORY_SHARED, Note, Both, "F2", "directory-shared",
         "the directory {object} is on a network file system, and is not copied",
         "nothing to do if both hosts see the same directory";
@@ -78,8 +78,8 @@ obstacles! {
         "{object} is copied, unless the destination has the same",
         "nothing to do; with --leave-dir it gets the destination's own";
     DATA_UNCLAIMED, Note, Source, "F2", "data-unclaimed",
-        "{object} stays on this host: add --copy-dir if the service uses it",
-        "if the service does not use it, --leave-dir silences this note";
+        "{object} stays on this host, since no setting or open file of the service names it",
+        "--copy-dir takes it along, and --leave-dir silences this note";
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
         "add --with-data, or keep that directory as it is until the restore";
@@ -129,8 +129,8 @@ obstacles! {
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";
     CONTAINER_CLIENT, Note, Source, "O19", "container-client",
-        "a client on this host waits for {object}: a supervisor that restarts that client may run a second copy",
-        "if a supervisor or a script runs the client, turn its restart off";
+        "a client on this host sees {object} end",
+        "nothing to do: the fence keeps that name from being started here";
     CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
         "{object} waits for the container, and would restart and run a second copy here",
         "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";

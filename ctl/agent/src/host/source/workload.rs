@@ -124,8 +124,10 @@ impl HostMachine {
                 };
                 let name = lifecycle::data::workload_name(&container.image);
                 if is_migration && container.image.engine.user().is_none() {
-                    container_unit =
-                        Some(ContainerUnit::of(container, &mut items).map_err(&failed)?);
+                    container_unit = Some(
+                        ContainerUnit::of(container, plan.protects_parent(), &mut items)
+                            .map_err(&failed)?,
+                    );
                 }
                 // Root places no data for a rootless container.
                 let overrides = match container.image.engine.user() {

@@ -8,12 +8,14 @@ use crate::files::stale_copies::restore::try_stale_copies_of;
 use crate::files::temporary_directories;
 use crate::files::trees::walk::walk_with_reserved;
 use crate::files::trees::walk::Entry;
+use crate::files::trees::walk::RESERVED;
 use crate::files::xattrs::belongs_to_file;
 use crate::image::data::is_replicated;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::trees::Root;
 use crate::image::trees::MAX_ROOTS;
+use pmig_core::obstacle::data::COPY_INCOMPLETE;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
@@ -119,6 +121,7 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &SurveyOptions) -> V
         covered: HashSet::new(),
         named: Size::default(),
         working: Size::default(),
+        lost: Vec::new(),
         found: Vec::new(),
     };
     for path in &options.copy_dirs {
@@ -171,6 +174,8 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &SurveyOptions) -> V
             }
         }
     }
+    let risk = selection.risk();
+    selection.found.extend(risk);
     let Selection { roots, found, .. } = selection;
     tree.copied.roots = roots;
     found
@@ -185,10 +190,24 @@ struct Selection<'a> {
     /// What counts against [`NAMED_LIMIT`] and [`WORKING_LIMIT`] so far.
     named: Size,
     working: Size,
+    /// What their copies lack, with the path by which another tree could still have it.
+    lost: Vec<(Option<Vec<u8>>, String)>,
     found: Vec<Found>,
 }
 
 impl Selection<'_> {
+    /// Returns the risk if the processes would miss anything. A checkpoint leaves that in place.
+    fn risk(&self) -> Option<Found> {
+        let lost = self.lost.iter().filter(|_| !self.tree.copied.is_checkpoint);
+        let mut lost =
+            lost.filter(|(path, _)| path.as_ref().is_none_or(|path| self.is_left_behind(path)));
+        let object = match (&lost.next()?.1, lost.count()) {
+            (first, 0) => first.clone(),
+            (first, others) => format!("{first} and {others} more"),
+        };
+        Some(Found::new(&COPY_INCOMPLETE, object))
+    }
+
     /// Returns whether the processes would lose the files in the directory `path`.
     fn is_left_behind(&self, path: &[u8]) -> bool {
         let is_kept = self.tree.is_private(path)
@@ -255,7 +274,7 @@ impl Selection<'_> {
         let open: HashSet<&[u8]> = open.map(|of| of.path.as_slice()).collect();
         let recreated = self.tree.ghost_paths();
         let (mut counted, mut files, mut bytes) = (*total, 0usize, 0u64);
-        let mut skipped = Vec::new();
+        let (mut skipped, mut lost) = (Vec::new(), Vec::new());
         let directories = walk_with_reserved(
             root,
             &self.covered,
@@ -265,7 +284,14 @@ impl Selection<'_> {
                 counted.entries += 1;
                 match entry.skipped {
                     Some(_) if recreated.contains(path) => {}
-                    Some(reason) => skipped.push(format!("{} ({reason})", path_of(path).display())),
+                    Some(reason) => {
+                        let text = format!("{} ({reason})", path_of(path).display());
+                        // The server of a socket file does not move, and makes it anew at its start.
+                        if reason != RESERVED && entry.status.kind() != libc::S_IFSOCK {
+                            lost.push((Some(path.to_vec()), text.clone()));
+                        }
+                        skipped.push(text);
+                    }
                     None if self.tree.copied.omits(path, &entry.status) => {}
                     None if entry.status.kind() == libc::S_IFREG => {
                         // Holes are not sent.
@@ -277,7 +303,11 @@ impl Selection<'_> {
                             counted.bytes = counted.bytes.saturating_add(data);
                         }
                     }
-                    None => skipped.extend(lost_attributes(&entry)?),
+                    None => {
+                        let attributes = lost_attributes(&entry)?;
+                        lost.extend(attributes.iter().map(|text| (None, text.clone())));
+                        skipped.extend(attributes);
+                    }
                 }
                 match counted.entries > limit.entries || counted.bytes > limit.bytes {
                     true => Err(io::Error::other(format!(
@@ -290,6 +320,7 @@ impl Selection<'_> {
             },
         )?;
         *total = counted;
+        self.lost.extend(lost);
         self.covered.extend(directories);
         self.roots.push(Root {
             path: root.to_vec(),

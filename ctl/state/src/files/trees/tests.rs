@@ -81,6 +81,28 @@ fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
 }
 
 #[test]
+fn a_copy_that_lacks_what_a_program_could_use_is_a_risk() -> std::io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let mut options = MigrateOptions::default();
+    options.copy_dirs.push(root.path().into());
+    let risk = |is_checkpoint| {
+        let mut tree = Tree::from(Image::empty(std::process::id()));
+        tree.copied.is_checkpoint = is_checkpoint;
+        let mut found = select(&mut tree, false, &options).into_iter();
+        let risk = found.find(|found| found.obstacle.code == "copy-incomplete");
+        risk.map(|risk| risk.object)
+    };
+    fs::write(root.path().join(".pmig-staged"), "")?;
+    std::os::unix::net::UnixListener::bind(root.path().join("stale"))?;
+    assert_eq!(risk(false), None);
+    let fifo = root.path().join("fifo");
+    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU)?;
+    let object = format!("{} (a socket, FIFO or device)", fifo.display());
+    assert_eq!([risk(false), risk(true)], [Some(object), None]);
+    Ok(())
+}
+
+#[test]
 fn values_of_a_peer_are_checked() {
     let broken = |change: fn(&mut Tree)| {
         let mut tree = captured();

@@ -27,7 +27,7 @@ use std::sync::Arc;
 const MAX_PATH: usize = libc::PATH_MAX as usize - 64;
 
 /// Another migration may be staging files under such names.
-const RESERVED: &str = "names that begin with .pmig- are reserved";
+pub(super) const RESERVED: &str = "names that begin with .pmig- are reserved";
 
 /// A file of any type in a tree.
 pub(crate) struct Entry {

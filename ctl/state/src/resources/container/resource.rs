@@ -117,7 +117,7 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
         .or_else(|| loses_peer(tree, one));
     match one.odd.clone().or(odd) {
         None if !one.engine.is_system() && !one.engine.is_sandbox() => Found {
-            message: format!("{} leaves its engine here with its volumes; edits to its /etc/hosts, hostname and resolv.conf do not move", one.name),
+            message: format!("{} leaves its engine here with its volumes; the engine there generates its /etc/hosts and resolv.conf", one.name),
             ..Found::new(&source::CONTAINER_MOVES, &one.name)
         },
         None => Found::new(&source::CONTAINER_MOVES, &one.name),

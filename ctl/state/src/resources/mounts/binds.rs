@@ -40,8 +40,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Larger files are compared by size and mtime, with a note. Peers and checkpoints depend on this value.
+/// A checkpoint, which reads them in the freeze, compares larger files by size and mtime. Stored digests depend on this value.
 const MAX_READ: u64 = 1 << 20;
+/// So does a migration if they exceed this together, since its admission has a time limit.
+const MAX_LARGE_FILES: u64 = 1 << 30;
 /// Stands for any directory that is not empty.
 const NOT_EMPTY: BindDigest = BindDigest {
     contents: [0; 32],
@@ -60,8 +62,8 @@ const OF_THE_ENGINE: [&str; 6] = [
     "/etc/hosts",
     "/etc/resolv.conf",
 ];
-/// Paths of the operating system. So is the rest of `/usr`, unless the container can write there.
-const SYSTEM: [&str; 8] = [
+/// Paths of the operating system. So are single files in the rest of `/usr`, unless the container can write them.
+const SYSTEM: [&str; 10] = [
     "/boot",
     "/etc/ssl/certs",
     "/usr/bin",
@@ -69,7 +71,9 @@ const SYSTEM: [&str; 8] = [
     "/usr/lib64",
     "/usr/libexec",
     "/usr/sbin",
+    "/usr/share/ca-certificates",
     "/usr/share/zoneinfo",
+    "/usr/src",
 ];
 /// Containers mount these without `ro` by habit. Any other directory that they can write within [`SYSTEM`] may hold data.
 const OF_THE_KERNEL: [&str; 3] = ["/boot", "/usr/lib/firmware", "/usr/lib/modules"];
@@ -90,9 +94,9 @@ fn is_system(mount: &MountPoint, is_directory: bool) -> bool {
         && is_writable(mount)
         && !SYSTEM.iter().any(|top| from == top.as_bytes())
         && !is_in(from, &OF_THE_KERNEL);
-    matches!(from, b"/" | b"/etc")
+    matches!(from, b"/" | b"/etc" | b"/usr" | b"/usr/share")
         || is_in(from, &SYSTEM) && !is_programs_data
-        || is_below(from, b"/usr") && !is_writable(mount)
+        || is_below(from, b"/usr") && !is_directory && !is_writable(mount)
         || !is_directory && split(from).is_some_and(|(parent, _)| parent == b"/etc")
 }
 
@@ -105,7 +109,12 @@ fn is_empty(directory: &[u8]) -> io::Result<bool> {
 }
 
 /// Hashes what the container sees of a file. `handle` has `O_PATH`.
-fn hash_contents(name: &[u8], status: &Status, handle: &OwnedFd) -> io::Result<blake3::Hash> {
+fn hash_contents(
+    name: &[u8],
+    status: &Status,
+    handle: &OwnedFd,
+    max_read: u64,
+) -> io::Result<blake3::Hash> {
     let mut hasher = blake3::Hasher::new();
     hasher.update(
         [status.mode, status.uid, status.gid]
@@ -115,14 +124,14 @@ fn hash_contents(name: &[u8], status: &Status, handle: &OwnedFd) -> io::Result<b
     hasher.update(name).update(&[0]);
     match status.kind() {
         libc::S_IFLNK => hasher.update(readlinkat(handle, "")?.as_bytes()),
-        libc::S_IFREG if status.size <= MAX_READ => {
+        libc::S_IFREG if status.size <= max_read => {
             let how = OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
             let file = nix::fcntl::open(
                 procfs::path::own_fd(handle.as_raw_fd()).as_str(),
                 how,
                 Mode::empty(),
             )?;
-            io::copy(&mut File::from(file).take(MAX_READ), &mut hasher)?;
+            io::copy(&mut File::from(file).take(max_read), &mut hasher)?;
             &mut hasher
         }
         libc::S_IFREG => hasher
@@ -135,9 +144,9 @@ fn hash_contents(name: &[u8], status: &Status, handle: &OwnedFd) -> io::Result<b
 }
 
 /// Returns the digest of the regular files, directories and symlinks of the mount at `point`; without
-/// [`BindDigest::contents`] unless it `reads`. Also returns whether a file exceeds [`MAX_READ`].
-fn digest(point: &[u8], reads: bool) -> io::Result<(BindDigest, bool)> {
-    let (mut sum, mut has_large) = (NOT_EMPTY, false);
+/// [`BindDigest::contents`] unless it reads files up to `max_read`. Also returns the bytes of those that exceed [`MAX_READ`].
+fn digest(point: &[u8], max_read: Option<u64>) -> io::Result<(BindDigest, u64)> {
+    let (mut sum, mut large_bytes) = (NOT_EMPTY, 0u64);
     // The order of a directory differs between hosts.
     let mix = |sum: &mut [u8; 32], hash: blake3::Hash| {
         sum.iter_mut()
@@ -162,9 +171,14 @@ fn digest(point: &[u8], reads: bool) -> io::Result<(BindDigest, bool)> {
             &mut sum.inodes,
             blake3::hash(&[inode.as_bytes(), name].concat()),
         );
-        has_large |= status.kind() == libc::S_IFREG && status.size > MAX_READ;
-        if reads {
-            mix(&mut sum.contents, hash_contents(name, status, handle)?);
+        if status.kind() == libc::S_IFREG && status.size > MAX_READ {
+            large_bytes = large_bytes.saturating_add(status.size);
+        }
+        if let Some(max_read) = max_read {
+            mix(
+                &mut sum.contents,
+                hash_contents(name, status, handle, max_read)?,
+            );
         }
         io::Result::Ok(())
     };
@@ -183,51 +197,47 @@ fn digest(point: &[u8], reads: bool) -> io::Result<(BindDigest, bool)> {
     } else {
         add(b"", &status, &root)?;
     }
-    Ok((sum, has_large))
+    Ok((sum, large_bytes))
+}
+
+/// Returns the size of the largest file that is read in the mount at `point`.
+fn max_read(point: &[u8], is_checkpoint: bool) -> io::Result<u64> {
+    match is_checkpoint || digest(point, None)?.1 > MAX_LARGE_FILES {
+        true => Ok(MAX_READ),
+        false => Ok(MAX_LARGE_FILES),
+    }
 }
 
 /// Returns what the destination must have in a bind mount, if anything.
 fn expectation(
     mount: &MountPoint,
-    is_exact: bool,
-    notes: &mut Vec<Found>,
+    (is_exact, is_checkpoint): (bool, bool),
+    risks: &mut Vec<Found>,
 ) -> io::Result<Option<BindDigest>> {
     let point = path_of(&mount.path);
     let is_directory = fs::metadata(point)?.is_dir();
     let is_system = is_system(mount, is_directory);
-    // Such as a package's web root, which an administrator fills.
-    let may_be_data =
-        is_writable(mount) || is_below(&mount.from, b"/usr") && !is_in(&mount.from, &SYSTEM);
-    if is_system && is_directory && may_be_data {
-        notes.push(system_note(mount));
+    if is_system && is_directory && is_writable(mount) && !is_in(&mount.from, &OF_THE_KERNEL) {
+        risks.push(risk(mount, "a writable part of the operating system"));
     }
     if !is_exact || is_system || is_shared(point)? {
         // An empty directory is a mount point without its file system.
         return Ok((is_directory && !is_empty(&mount.path)?).then_some(NOT_EMPTY));
     }
-    let (sum, has_large) = digest(&mount.path, true)?;
-    if has_large {
-        notes.push(large_files_note(mount));
+    let max_read = max_read(&mount.path, is_checkpoint)?;
+    let (sum, _) = digest(&mount.path, Some(max_read))?;
+    if max_read == MAX_READ {
+        risks.push(risk(
+            mount,
+            "its large files exceed 1 GiB, and are compared by size and mtime",
+        ));
     }
     Ok((sum != NOT_EMPTY).then_some(sum))
 }
 
-fn large_files_note(mount: &MountPoint) -> Found {
-    let object = name(mount);
-    Found {
-        message: format!(
-            "any files over 1 MiB in the bind mount {object} are compared only by size and mtime"
-        ),
-        ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
-    }
-}
-
-fn system_note(mount: &MountPoint) -> Found {
-    let object = name(mount);
-    Found {
-        message: format!("the bind mount {object} is taken for a part of the operating system, and will show the destination's files"),
-        ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
-    }
+fn risk(mount: &MountPoint, reason: &str) -> Found {
+    let object = format!("{} ({reason})", name(mount));
+    Found::new(&destination::MOUNT_UNVERIFIED, object)
 }
 
 fn is_writable(mount: &MountPoint) -> bool {
@@ -273,32 +283,25 @@ pub fn unsaved(tree: &Tree) -> impl Iterator<Item = &Path> {
 }
 
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
-/// Returns a note for each mount that is not compared in full.
+/// Returns a risk for each mount that it may have written since.
 pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Found> {
     let mut digests = std::mem::take(tree.parts.get_mut::<Digests>());
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
-    let unverified = of_user(tree).filter(|mount| has_run_on || !digests.contains_key(&mount.path));
-    // A digest does not tell whether it covers large files.
-    let compared = of_user(tree).filter(|mount| {
-        digests
-            .get(&mount.path)
-            .is_some_and(|digest| *digest != NOT_EMPTY)
-    });
-    let notes = unverified
-        .map(|mount| Found::new(&destination::MOUNT_UNVERIFIED, name(mount)))
-        .chain(compared.map(large_files_note))
+    let risks = of_user(tree)
+        .filter(|mount| has_run_on && !insists && is_writable(mount) && !is_system(mount, false))
+        .map(|mount| risk(mount, "it has run on since the checkpoint"))
         .collect();
     *tree.parts.get_mut() = digests;
-    notes
+    risks
 }
 
-/// Adds the digests to the survey of a container. Returns the refusals for what cannot be read, and notes on what is not read.
+/// Adds the digests to the survey of a container. Returns the refusals for what cannot be read, and risks for what is not read.
 pub fn describe(tree: &mut Tree) -> Vec<Found> {
     add_digests(tree, true)
 }
 
-/// Like [`describe`], for any tree and without notes. Unless `is_exact`, it only records which mounts are not empty.
+/// Like [`describe`], for any tree and without risks. Unless `is_exact`, it only records which mounts are not empty.
 pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let mut found = add_digests(tree, is_exact);
     found.retain(Found::refuses);
@@ -314,7 +317,7 @@ fn add_digests(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
         if left.any(|path| path_of(&mount.from).starts_with(path)) {
             continue;
         }
-        match tree.confined(|| expectation(mount, is_exact, &mut found)) {
+        match tree.confined(|| expectation(mount, (is_exact, tree.has_registers()), &mut found)) {
             Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }
@@ -349,7 +352,8 @@ pub fn differing(survey: &Tree) -> Vec<Found> {
         if *expected == NOT_EMPTY {
             return is_empty(&mount.path);
         }
-        Ok(digest(&mount.path, true)?.0.contents != expected.contents)
+        let max_read = max_read(&mount.path, survey.has_registers())?;
+        Ok(digest(&mount.path, Some(max_read))?.0.contents != expected.contents)
     })
 }
 
@@ -360,7 +364,7 @@ pub fn changed(survey: &Tree) -> Vec<Found> {
         "it was written to during the migration",
         |mount, expected| {
             let is_watched = *expected != NOT_EMPTY && is_writable(mount);
-            Ok(is_watched && digest(&mount.path, false)?.0.inodes != expected.inodes)
+            Ok(is_watched && digest(&mount.path, None)?.0.inodes != expected.inodes)
         },
     )
 }
@@ -436,6 +440,7 @@ mod tests {
             "chmod 1700 sub",
             "ln -s two new; mv new link",
             "echo >>large",
+            "echo 1<>large; touch -d 2020-01-01 large",
         ] {
             assert_eq!(after("/srv/data", change), (true, true), "{change}");
         }
@@ -450,9 +455,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_too_large_to_read_gets_a_note() -> io::Result<()> {
+    fn files_that_are_too_large_to_read_are_a_risk() -> io::Result<()> {
         let point = tempfile::tempdir()?;
-        for (size, expected) in [(MAX_READ, ""), (MAX_READ + 1, "mount-unverified")] {
+        for (size, expected) in [
+            (MAX_READ + 1, ""),
+            (MAX_LARGE_FILES + 1, "mount-unverified"),
+        ] {
             File::create(point.path().join("file"))?.set_len(size)?;
             let mut tree = container("/srv/data", point.path());
             assert_eq!(codes(describe(&mut tree)).concat(), expected);
@@ -469,20 +477,28 @@ mod tests {
     }
 
     #[test]
-    fn a_system_directory_that_may_hold_data_gets_a_note() -> io::Result<()> {
+    fn a_system_directory_that_may_hold_data_is_compared_or_a_risk() -> io::Result<()> {
         let point = tempfile::tempdir()?;
         for (from, flags, expected) in [
             (
                 "/usr/share/nginx/html",
                 property::READ_ONLY,
-                "mount-unverified",
+                "mount-differs",
             ),
             ("/usr/lib", 0, "mount-unverified"),
+            ("/usr/lib/modules", 0, ""),
             ("/usr/lib/modules", property::READ_ONLY, ""),
         ] {
             let mut tree = container(from, point.path());
             tree.mounts[1].flags = flags;
-            assert_eq!(codes(describe(&mut tree)).concat(), expected, "{from}");
+            fs::write(point.path().join("page"), "source")?;
+            let risks = describe(&mut tree);
+            fs::write(point.path().join("page"), "destination")?;
+            assert_eq!(
+                codes([risks, differing(&tree)].concat()).concat(),
+                expected,
+                "{from}"
+            );
             assert_eq!(
                 Vec::from_iter(unsaved(&tree)) == [Path::new(from)],
                 flags == 0
@@ -492,16 +508,12 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_compares_bind_mounts_or_says_that_it_does_not() -> io::Result<()> {
+    fn a_restore_compares_bind_mounts_or_is_a_risk() -> io::Result<()> {
         for (stops, insists, now, expected) in [
-            (true, false, Some("old"), &["mount-unverified"][..]),
-            (
-                true,
-                false,
-                Some("new"),
-                &["mount-unverified", "mount-differs"],
-            ),
-            (true, true, None, &["mount-unverified"]),
+            (true, false, Some("old"), &[][..]),
+            (true, false, Some("new"), &["mount-differs"]),
+            (true, true, None, &[]),
+            (false, true, Some("new"), &[]),
             (false, false, Some("new"), &["mount-unverified"]),
             (false, false, None, &["mount-unverified", "mount-differs"]),
         ] {
@@ -513,8 +525,8 @@ mod tests {
             fs::write(&file, "old")?;
             assert!(record(&mut tree, stops).is_empty());
             now.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text))?;
-            let notes = for_restore(&mut tree, !stops, insists);
-            assert_eq!(codes(notes.into_iter().chain(differing(&tree))), expected);
+            let risks = for_restore(&mut tree, !stops, insists);
+            assert_eq!(codes(risks.into_iter().chain(differing(&tree))), expected);
         }
         Ok(())
     }
