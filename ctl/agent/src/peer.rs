@@ -78,6 +78,7 @@ pub(crate) fn greet(
         | Purpose::Custody
         | Purpose::Forwarding
         | Purpose::Logs
+        | Purpose::Changes
         | Purpose::WayBack
         | Purpose::CallBack
         | Purpose::Tie(..)

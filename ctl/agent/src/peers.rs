@@ -41,6 +41,7 @@ use crate::api::Reply;
 use crate::cluster::processes;
 use crate::commit::ownership;
 use crate::commit::resolution;
+use crate::migrate::data::conflicts;
 use crate::migrate::destination;
 use crate::migrate_order;
 use crate::peer;
@@ -179,6 +180,10 @@ pub(crate) fn answer(
         Purpose::Custody => {
             welcome(agent, connection.as_mut())?;
             custody::answer(agent, connection.as_mut())
+        }
+        Purpose::Changes => {
+            welcome(agent, connection.as_mut())?;
+            conflicts::answer(agent, connection.as_mut())
         }
         Purpose::Logs => {
             welcome(agent, connection.as_mut())?;

@@ -142,6 +142,16 @@ pub struct Allowance {
 }
 
 impl Allowance {
+    /// Returns the allowance for processes that root sends.
+    pub(crate) fn of_root(policy: &PeerPolicy) -> Self {
+        Self {
+            unprivileged: None,
+            cgroup: None,
+            mounts: None,
+            policy: policy.clone(),
+        }
+    }
+
     /// Chooses the allowance for an offer and returns it with its obstacles. Of the permitted users, the one with the
     /// fewest refusals is chosen. A checkpoint has no `source`.
     pub(crate) fn choose(
@@ -151,9 +161,7 @@ impl Allowance {
     ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
         let new = |unprivileged| Self {
             unprivileged,
-            cgroup: None,
-            mounts: None,
-            policy: policy.clone(),
+            ..Self::of_root(policy)
         };
         let judged = |own: Self| {
             own.judge(&survey.records, survey.memory_bytes)

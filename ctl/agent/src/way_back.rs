@@ -5,9 +5,13 @@ use crate::agent::Agent;
 use crate::api::cluster::Answer;
 use crate::peer;
 use crate::plan::Plan;
+use crate::policy::Allowance;
+use crate::survey::Survey;
 use crate::workload_call;
+use pmig_core::obstacle::data::RECALL_REFUSED;
 use pmig_core::obstacle::destination::HOME_UNREACHABLE;
 use pmig_host::found::Found;
+use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_net::transport::Transport;
@@ -16,9 +20,12 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Purpose;
 use pmig_proto::Target;
+use pmig_state::resources::data::resource::workload_among;
+use pmig_switchover::Workloads;
 
 /// Has the agent at `address` connect to `port` of this host. The inner error is the peer's.
 pub fn probe(
@@ -86,6 +93,38 @@ pub(crate) fn check(agent: &Agent, plan: &Plan) -> Result<(), Failure> {
         );
         refuse(failure.message, hint)
     })
+}
+
+/// Returns why this host would refuse the surveyed processes when it recalls them from the peer of `link`.
+pub(crate) fn obstacles(
+    agent: &Agent,
+    plan: &Plan,
+    link: &Link,
+    survey: &Survey,
+) -> Result<Vec<ObstacleReport>, Failure> {
+    if plan.request.home != HomeMode::Temporary || plan.user.is_some() || survey.is_odd {
+        return Ok(Vec::new());
+    }
+    let workload = workload_among(&survey.records)
+        .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))?;
+    let home = workload
+        .iter()
+        .find_map(|workload| workload.returns_to.as_ref());
+    if home.is_some_and(|home| *home != agent.cluster.name()) {
+        return Ok(Vec::new());
+    }
+    let peer = link.node().unwrap_or_else(|| link.peer());
+    let policy = agent.options.config.read()?.peer(&peer);
+    let excesses = Allowance::of_root(&policy).judge(&survey.records, survey.memory_bytes)?;
+    let mut found = Vec::from_iter(excesses.iter().map(|excess| {
+        let cause = format!("its limit for {peer} is exceeded: {}", excess.object);
+        Found::new(&RECALL_REFUSED, cause)
+    }));
+    if let Some((workload, state)) = workload.zip(agent.machine.state_directory()) {
+        let of_data = Workloads::new(state).check_return(&workload);
+        found.extend(of_data.map_err(system_error("the way back of its data"))?);
+    }
+    Ok(found.iter().map(Found::report).collect())
 }
 
 /// Answers a [`check`] or a [`probe`].

@@ -68,6 +68,8 @@ pub enum Purpose {
     CallBack,
     /// A second connection beside that for [`Self::Tie`], which both agents hand to their ends of the relay.
     Direct(MigrationId, u32),
+    /// A query what the callee has changed in the data that a workload has left in place there.
+    Changes,
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

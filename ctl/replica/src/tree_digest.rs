@@ -60,23 +60,23 @@ pub fn inode_digests(root: &Path, excluded: &[PathBuf]) -> io::Result<BTreeMap<P
             let children = names.map(|name| path.join(inode::as_path(&name)));
             pending.extend(children.filter(|child| !excluded.contains(&root.join(child))));
         }
-        digests.insert(path, hash(inode)?);
+        digests.insert(path, hash(inode, &IdMap::default())?);
     }
     Ok(digests)
 }
 
-/// Returns one of the [`inode_digests`], unless that inode is missing.
-pub fn inode_digest(root: &Path, path: &Path) -> io::Result<Option<String>> {
+/// Returns one of the [`inode_digests`], unless that inode is missing. `map` translates its owners and ACLs.
+pub fn inode_digest(root: &Path, path: &Path, map: &IdMap) -> io::Result<Option<String>> {
     let Some(top) = open_root(root).unless_gone()? else {
         return Ok(None);
     };
     find(&top, path.as_os_str().as_bytes())?
-        .map(hash)
+        .map(|inode| hash(inode, map))
         .transpose()
 }
 
-fn hash(inode: Inode) -> io::Result<String> {
-    Ok(blake3::hash(&describe(b"", inode, &IdMap::default(), u64::MAX)?).to_string())
+fn hash(inode: Inode, map: &IdMap) -> io::Result<String> {
+    Ok(blake3::hash(&describe(b"", inode, map, u64::MAX)?).to_string())
 }
 
 fn open_root(path: &Path) -> io::Result<Inode> {

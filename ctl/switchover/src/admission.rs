@@ -10,6 +10,7 @@ use crate::usage;
 use crate::usage::mount_of;
 use nix::sys::statvfs::statvfs;
 use nix::sys::statvfs::FsFlags;
+use pmig_core::obstacle::data::RECALL_REFUSED;
 use pmig_core::obstacle::destination::DATA_DISPLACED;
 use pmig_core::obstacle::destination::DATA_IN_DOUBT;
 use pmig_core::obstacle::destination::DATA_IN_USE;
@@ -133,6 +134,27 @@ impl Workloads {
             }
         }
         setns::outside(|| Ok(self.admit(workload)?.1))
+    }
+
+    /// Returns why this host, as it is now, could not take back the data of a `workload` that is about to leave.
+    pub fn check_return(&self, workload: &Workload) -> io::Result<Vec<Found>> {
+        setns::outside(|| {
+            let (mounts, mut space, mut found) =
+                (mountinfo::of("self")?, Space::default(), Vec::new());
+            // What has a digest is not sent back unless it changes.
+            let is_sent = |item: &&DataItem| {
+                item.carrier.is_none() && item.doubt.is_none() && item.digest.is_none()
+            };
+            for item in workload.items.iter().filter(is_sent) {
+                let (obstruction, bytes) = match item.treatment {
+                    Treatment::Copied => (self.obstruction(item, &mounts)?, item.bytes),
+                    _ => (None, spare_bytes(item)),
+                };
+                let cause = obstruction.or(space.reserve(&self.holder(item, &mounts)?, bytes)?);
+                found.extend(cause.map(|cause| finding(&RECALL_REFUSED, item, cause)));
+            }
+            Ok(found)
+        })
     }
 
     /// Returns the private directory from which `item` can be renamed into place.
@@ -338,9 +360,38 @@ impl Workloads {
     }
 }
 
+/// The bytes that a return needs beside the whole copy that the workload has left.
+fn spare_bytes(item: &DataItem) -> u64 {
+    (item.bytes / SPARE_PERCENT).saturating_mul(100)
+}
+
+/// The bytes that are to be staged in each holder.
+#[derive(Default)]
+struct Space(HashMap<PathBuf, u64>);
+
+impl Space {
+    /// Adds `bytes`. Returns the cause if they do not fit.
+    fn reserve(&mut self, holder: &Path, bytes: u64) -> io::Result<Option<String>> {
+        let total = self.0.entry(holder.to_owned()).or_default();
+        *total = total.saturating_add(bytes);
+        let space = statvfs(&nearest_ancestor(holder)?)?;
+        let free = space
+            .blocks_available()
+            .saturating_mul(space.fragment_size());
+        // ramfs has no size.
+        Ok((space.blocks() != 0 && *total > free).then(|| {
+            format!(
+                "{} MiB are needed, and {} MiB are free",
+                total.div_ceil(1 << 20),
+                free >> 20
+            )
+        }))
+    }
+}
+
 /// Only the first round can tell what an incomplete copy still needs, and checks that itself.
 fn lack_of_space(accepted: &[Accepted<'_>]) -> io::Result<Option<Found>> {
-    let mut totals: HashMap<&Path, u64> = HashMap::new();
+    let mut space = Space::default();
     for Accepted {
         item,
         holder,
@@ -350,21 +401,9 @@ fn lack_of_space(accepted: &[Accepted<'_>]) -> io::Result<Option<Found>> {
         let bytes = match basis {
             None => item.bytes,
             Some(basis) if basis.is_partial => continue,
-            Some(_) => (item.bytes / SPARE_PERCENT).saturating_mul(100),
+            Some(_) => spare_bytes(item),
         };
-        let total = totals.entry(holder).or_default();
-        *total = total.saturating_add(bytes);
-        let space = statvfs(&nearest_ancestor(holder)?)?;
-        let free = space
-            .blocks_available()
-            .saturating_mul(space.fragment_size());
-        // ramfs has no size.
-        if space.blocks() != 0 && *total > free {
-            let mut cause = format!(
-                "{} MiB are needed, and {} MiB are free",
-                total.div_ceil(1 << 20),
-                free >> 20
-            );
+        if let Some(mut cause) = space.reserve(holder, bytes)? {
             if let Some(basis) = basis {
                 cause += &format!(
                     "; it keeps its earlier copy in case the move breaks off, and `pmigctl set-aside --remove {}` there gives that up",

@@ -24,7 +24,6 @@ use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::setns;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::path::PathBuf;
 
 impl Workloads {
@@ -161,7 +160,16 @@ impl Workloads {
 
         for index in 0..switchover.placements.len() {
             let placement = &mut switchover.placements[index];
-            if placement.is_managed() || (precedes_rounds && !placement.is_mount_point()) {
+            if precedes_rounds && !placement.is_mount_point() {
+                continue;
+            }
+            // Other processes can write to it from now on. See `Replicas::reuse`.
+            let lineage = placement
+                .copy
+                .lineage
+                .take_if(|_| placement.copy.is_partial);
+            if placement.is_managed() {
+                lineage.map_or(Ok(()), |_| self.save_switchover(switchover))?;
                 continue;
             }
             if placement.is_installed {
@@ -288,20 +296,59 @@ impl ArrivalGuard {
         found.map(|found: Vec<Vec<Found>>| found.concat())
     }
 
-    /// Keeps the next attempt from overwriting the replica with `path`, into which another process has written.
-    pub fn preserve(&mut self, path: &Path) -> io::Result<()> {
-        let switchover = &mut self.rollback.switchover;
-        for placement in &mut switchover.placements {
-            placement
-                .copy
-                .lineage
-                .take_if(|_| placement.item.covers(path));
+    /// Returns what a failure leaves for the next attempt.
+    pub fn replicas(&self) -> Replicas {
+        let Switchover {
+            workload,
+            placements,
+            ..
+        } = &self.rollback.switchover;
+        let id = |item: &DataItem| {
+            let placement = placements.iter().find(|placement| placement.item == *item);
+            placement.map(|placement| placement.copy.id.clone())
+        };
+        Replicas {
+            workloads: self.rollback.workloads.clone(),
+            lineage: workload.lineage.clone(),
+            ids: workload.items.iter().filter_map(id).collect(),
         }
-        self.rollback.workloads.save_switchover(switchover)
     }
 
     /// Leaves it to the outcome of the migration. The processes are parked.
     pub fn keep(self) {
         self.rollback.disarm();
+    }
+}
+
+/// The copies that an arrival receives, in the order of [`ArrivalGuard::directories`].
+#[derive(Debug)]
+pub struct Replicas {
+    workloads: Workloads,
+    lineage: String,
+    ids: Vec<String>,
+}
+
+impl Replicas {
+    /// After a rollback, lets the next attempt overwrite each replica for whose index `has_foreign_writes` is false. Without this
+    /// call, as after a crash, it overwrites none that other processes could reach.
+    pub fn reuse(
+        &self,
+        has_foreign_writes: impl Fn(usize) -> io::Result<bool> + Send,
+    ) -> io::Result<()> {
+        setns::outside(move || {
+            for mut entry in self.workloads.store().entries()? {
+                let index = self.ids.iter().position(|id| *id == entry.id);
+                let is_set_aside = entry.is_partial && !entry.is_held && entry.lineage.is_none();
+                let Some(index) = index.filter(|_| is_set_aside) else {
+                    continue;
+                };
+                match has_foreign_writes(index)? {
+                    true => entry.reason += ", and written by another process",
+                    false => entry.lineage = Some(self.lineage.clone()),
+                }
+                self.workloads.save_entry(&entry)?;
+            }
+            Ok(())
+        })
     }
 }

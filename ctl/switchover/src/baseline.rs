@@ -8,32 +8,67 @@
 use crate::disk;
 use crate::placement::Change;
 use crate::placement::Placement;
+use crate::records::boot_id;
 use crate::records::Workloads;
+use crate::usage::mount_of;
 use pmig_core::obstacle::data::DATA_CONFLICT;
 use pmig_host::found::Found;
-use pmig_host::paths::path_of;
+use pmig_host::set_aside::Entry;
 use pmig_host::set_aside::HOLDER;
 use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_replica::inode_digest;
 use pmig_replica::inode_digests;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::id_map::IdMap;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::setns;
+use serde::Deserialize;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::iter;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The file of a baseline has, for each inode, a digest of this length, the absolute path, and a NUL.
-const DIGEST_BYTES: usize = 64;
-
 /// The digests of inodes, by their absolute paths.
 pub(crate) type Baseline = BTreeMap<PathBuf, String>;
+
+/// The stored baseline of one item.
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    root: PathBuf,
+    file_system: FileSystem,
+    /// By the paths relative to `root`.
+    digests: Vec<(OsString, String)>,
+}
+
+/// Tells files that were deleted from those of a disk that is not mounted, or of a tmpfs after a reboot.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct FileSystem {
+    mount_point: Vec<u8>,
+    /// The boot with which it ends, if it is in memory.
+    boot_id: Option<String>,
+}
+
+impl FileSystem {
+    /// Returns the one that has `path`, or would have it.
+    fn at(path: &Path) -> io::Result<Self> {
+        let mounts = mountinfo::of("self")?;
+        let mount = mount_of(&mounts, path)?;
+        let is_in_memory = ["tmpfs", "ramfs"].contains(&mount.kind.as_str());
+        Ok(Self {
+            mount_point: mount.point.clone(),
+            boot_id: is_in_memory.then(boot_id).transpose()?,
+        })
+    }
+}
 
 /// Unlike `join`, it adds no slash for an empty `path`.
 fn within(root: &Path, path: impl AsRef<Path>) -> PathBuf {
@@ -56,17 +91,17 @@ impl Workloads {
     }
 
     pub(crate) fn save_baseline(&self, name: &str, items: &[&DataItem]) -> io::Result<()> {
-        let mut bytes = Vec::new();
+        let mut snapshots = Vec::new();
         for item in items {
-            for (path, digest) in digests_of(&item.path, item)
-                .unless_gone()?
-                .into_iter()
-                .flatten()
-            {
-                let path = within(&item.path, path);
-                bytes.extend([digest.as_bytes(), path.as_os_str().as_bytes(), b"\0"].concat());
-            }
+            let digests = digests_of(&item.path, item).unless_gone()?;
+            let digests = digests.into_iter().flatten();
+            snapshots.push(Snapshot {
+                root: item.path.clone(),
+                file_system: FileSystem::at(&item.path)?,
+                digests: Vec::from_iter(digests.map(|(path, digest)| (path.into(), digest))),
+            });
         }
+        let bytes = serde_json::to_vec(&snapshots)?;
         atomic_file::replace(&self.baseline_path(name), &bytes, 0o600, Durability::Full).map(drop)
     }
 
@@ -82,101 +117,139 @@ impl Workloads {
         if known.absence.is_none() || known.workload.lineage != workload.lineage {
             return Ok(baseline);
         }
+        let residences = self.residences()?;
         let group = known.workload.group.iter().map(|member| &member.name);
         for name in group
             .filter(|name| **name != workload.name)
             .chain(iter::once(&workload.name))
         {
-            let bytes = fs::read(self.baseline_path(name))
-                .unless_gone()?
-                .unwrap_or_default();
-            for record in bytes
-                .split(|byte| *byte == 0)
-                .filter(|record| !record.is_empty())
+            let bytes = fs::read(self.baseline_path(name)).unless_gone()?;
+            let snapshots: Vec<Snapshot> =
+                serde_json::from_slice(bytes.as_deref().unwrap_or(b"[]"))?;
+            for Snapshot {
+                root,
+                file_system,
+                digests,
+            } in snapshots
             {
-                let (digest, path) = record
-                    .split_at_checked(DIGEST_BYTES)
-                    .ok_or(io::ErrorKind::InvalidData)?;
-                baseline.insert(path_of(path).into(), String::from_utf8_lossy(digest).into());
+                // Nor has it been deleted if another workload has taken it along.
+                let mut left = residences.iter().flat_map(|other| &other.left);
+                if file_system == FileSystem::at(&root)?
+                    && !left.any(|left| left.item.covers(&root))
+                {
+                    let digests = digests.into_iter();
+                    baseline.extend(digests.map(|(path, digest)| (within(&root, path), digest)));
+                }
             }
         }
         Ok(baseline)
     }
+
+    /// Returns what this host has changed in each item of a `workload` that would return. It changes nothing.
+    pub fn changes(&self, workload: &Workload) -> io::Result<Vec<Vec<Change>>> {
+        setns::outside(|| {
+            let (baseline, mut all) = (self.baseline(workload)?, Vec::new());
+            for item in &workload.items {
+                let copy = disk::exists(&item.path)?.then_some(item.path.as_path());
+                all.push(changes(&baseline, item, copy)?.unwrap_or_default());
+            }
+            Ok(all)
+        })
+    }
+}
+
+/// Compares this host's `copy` of `item`, which it may have deleted, with the `baseline`, if that has the item.
+fn changes(
+    baseline: &Baseline,
+    item: &DataItem,
+    copy: Option<&Path>,
+) -> io::Result<Option<Vec<Change>>> {
+    let own = match copy {
+        _ if !baseline.contains_key(&item.path) => return Ok(None),
+        Some(copy) => digests_of(copy, item)?,
+        None if item.treatment == Treatment::Copied => BTreeMap::new(),
+        // The workload has come to write there.
+        None => return Ok(None),
+    };
+    let earlier = baseline.keys().filter(|path| item.covers(path));
+    let earlier = earlier.filter_map(|path| path.strip_prefix(&item.path).ok());
+    let mut changes = Vec::new();
+    for path in BTreeSet::from_iter(earlier.chain(own.keys().map(PathBuf::as_path))) {
+        let (base, own) = (baseline.get(&within(&item.path, path)), own.get(path));
+        if base != own {
+            changes.push(Change {
+                path: path.into(),
+                base: base.cloned(),
+                own: own.cloned(),
+                is_directory: copy.map_or(Ok(false), |copy| is_directory(&within(copy, path)))?,
+            });
+        }
+    }
+    Ok(Some(changes))
+}
+
+/// Refuses each inode among its home's `changes` that the workload's copy of `item`, which is at its path, has changed too, and
+/// differently. `ids` translates the owners of that copy to those at home.
+pub fn conflicts(item: &DataItem, changes: &[Change], ids: &IdMap) -> io::Result<Vec<Found>> {
+    let (root, mut paths) = (&item.path, BTreeSet::new());
+    let changed = BTreeSet::from_iter(changes.iter().map(|change| within(root, &change.path)));
+    for change in changes {
+        let target = within(root, &change.path);
+        let arrived = inode_digest(root, change.path.as_ref(), ids)?;
+        if arrived == change.own {
+            continue;
+        }
+        let parent = target.parent().ok_or(io::ErrorKind::InvalidData)?;
+        if arrived != change.base || !(changed.contains(parent) || is_directory(parent)?) {
+            paths.insert(target);
+        } else if is_directory(&target)? && !change.is_directory {
+            // The workload's copy has added these to a directory that its home has removed.
+            for entry in fs::read_dir(&target)? {
+                let is_added = |child: &PathBuf| {
+                    !changed.contains(child) && item.covers(child) && !child.ends_with(HOLDER)
+                };
+                paths.extend(Some(entry?.path()).filter(is_added));
+            }
+        }
+    }
+    Ok(paths
+        .iter()
+        .map(|path| Found::new(&DATA_CONFLICT, path.display()))
+        .collect())
 }
 
 impl Placement {
     /// Compares this host's copy with the `baseline`. That copy must be displaced, so that it no longer changes.
     pub(crate) fn find_changes(&mut self, baseline: &Baseline) -> io::Result<()> {
-        let item = &self.item;
-        let Some(displaced) = self
-            .displaced
-            .as_ref()
-            .filter(|_| baseline.contains_key(&item.path))
-        else {
-            return Ok(());
-        };
-        let own = digests_of(&displaced.content(), item)?;
-        let earlier = baseline.keys().filter(|path| item.covers(path));
-        let earlier = earlier.filter_map(|path| path.strip_prefix(&item.path).ok());
-        let paths = BTreeSet::from_iter(earlier.chain(own.keys().map(PathBuf::as_path)));
-        let changes = paths.into_iter().map(|path| Change {
-            path: path.into(),
-            base: baseline.get(&within(&item.path, path)).cloned(),
-            own: own.get(path).cloned(),
-        });
-        self.changes = Some(changes.filter(|change| change.base != change.own).collect());
+        if self.is_installed {
+            let copy = self.displaced.as_ref().map(Entry::content);
+            self.changes = changes(baseline, &self.item, copy.as_deref())?;
+        }
         Ok(())
     }
 
-    /// Refuses each inode that the workload's copy has changed too, and differently.
     pub(crate) fn conflicts(&self) -> io::Result<Vec<Found>> {
-        let (Some(changes), Some(displaced)) = (&self.changes, &self.displaced) else {
-            return Ok(Vec::new());
-        };
-        let (root, mut paths) = (&self.item.path, BTreeSet::new());
-        let changed = BTreeSet::from_iter(changes.iter().map(|change| within(root, &change.path)));
-        for Change { path, base, own } in changes {
-            let (target, arrived) = (within(root, path), inode_digest(root, path.as_ref())?);
-            if arrived == *own {
-                continue;
-            }
-            let parent = target.parent().ok_or(io::ErrorKind::InvalidData)?;
-            if arrived != *base || !(changed.contains(parent) || is_directory(parent)?) {
-                paths.insert(target);
-            } else if is_directory(&target)? && !is_directory(&within(&displaced.content(), path))?
-            {
-                // The workload's copy has added these to a directory that this host has removed.
-                for entry in fs::read_dir(&target)? {
-                    paths.extend(Some(entry?.path()).filter(|child| !changed.contains(child)));
-                }
-            }
-        }
-        Ok(paths
-            .iter()
-            .map(|path| Found::new(&DATA_CONFLICT, path.display()))
-            .collect())
+        let changes = self.changes.as_deref().unwrap_or_default();
+        conflicts(&self.item, changes, &IdMap::default())
     }
 
     /// Applies this host's changes to the workload's copy. Returns whether that has them all, and so supersedes this host's.
     pub(crate) fn merge(&self) -> io::Result<bool> {
-        let (Some(changes), Some(displaced)) = (&self.changes, &self.displaced) else {
+        let Some(changes) = &self.changes else {
             return Ok(false);
         };
         let (root, mut is_complete) = (&self.item.path, true);
-        let ends =
-            |change: &Change| [root, &displaced.content()].map(|root| within(root, &change.path));
         // Children first, it removes what is not simply replaced.
         let mut pending = Vec::new();
         for change in changes.iter().rev() {
-            let ([target, source], current) =
-                (ends(change), inode_digest(root, change.path.as_ref())?);
-            let (is_old_directory, is_new_directory) =
-                (is_directory(&target)?, is_directory(&source)?);
+            let target = within(root, &change.path);
+            let current = inode_digest(root, change.path.as_ref(), &IdMap::default())?;
+            let is_old_directory = is_directory(&target)?;
             if current == change.own {
                 continue;
             }
-            let is_in_the_way =
-                current.is_some() && (change.own.is_none() || is_old_directory != is_new_directory);
+            let is_in_the_way = current.is_some()
+                && (change.own.is_none() || is_old_directory != change.is_directory);
             let is_newer = match is_old_directory {
                 true => is_in_the_way && fs::read_dir(&target)?.next().is_some(),
                 false => current.is_some() && current != change.base,
@@ -191,17 +264,15 @@ impl Placement {
                 (true, false) => disk::unlink(&target)?,
                 (false, _) => {}
             }
-            pending.extend(
-                change
-                    .own
-                    .is_some()
-                    .then_some((target, source, is_new_directory)),
-            );
+            pending.extend(change.own.is_some().then_some(change));
         }
-        for (target, source, is_new_directory) in pending.iter().rev() {
+        for change in pending.iter().rev() {
+            let displaced = self.displaced.as_ref().ok_or(io::ErrorKind::InvalidData)?;
+            let [target, source] =
+                &[root, &displaced.content()].map(|root| within(root, &change.path));
             if !is_directory(target.parent().ok_or(io::ErrorKind::InvalidData)?)? {
                 is_complete = false;
-            } else if *is_new_directory {
+            } else if change.is_directory {
                 disk::create(target, 0o700)?;
                 let directory = disk::open_directory(target)?;
                 pmig_replica::copy_attributes(&disk::open_directory(source)?, &directory)?;

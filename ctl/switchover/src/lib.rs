@@ -17,6 +17,7 @@
 
 // Each paragraph is a floor, which imports only from those before it.
 mod disk;
+mod journal;
 
 mod mount_point;
 
@@ -24,7 +25,6 @@ mod placement;
 
 mod records;
 
-mod baseline;
 mod retention;
 mod service_addresses;
 mod units;
@@ -32,6 +32,7 @@ mod usage;
 mod visit;
 
 mod admission;
+mod baseline;
 mod conflict;
 mod logs;
 mod reclaim;
@@ -47,10 +48,13 @@ mod suspension;
 mod tests;
 
 pub use arrival::ArrivalGuard;
+pub use arrival::Replicas;
+pub use baseline::conflicts;
 pub use conflict::Conflict;
 pub use conflict::Standing;
 pub use departure::DepartureGuard;
 pub use logs::LogChunk;
+pub use placement::Change;
 pub use records::Absence;
 pub use records::Handover;
 pub use records::Outcome;

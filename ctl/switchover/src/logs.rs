@@ -5,6 +5,8 @@
 //! may repeat lines, but loses none. The marks are the host's, since the members of a group may share a log.
 
 use crate::disk;
+use crate::journal;
+use crate::journal::Export;
 use crate::records::read;
 use crate::records::write;
 use crate::records::Workloads;
@@ -68,6 +70,9 @@ struct Record {
     created: Vec<Log>,
     /// By inode number, which a rotation keeps.
     marks: BTreeMap<String, Mark>,
+    /// By the name of the workload.
+    #[serde(default)]
+    journals: BTreeMap<String, Export>,
 }
 
 impl Record {
@@ -240,8 +245,15 @@ impl Workloads {
                 missing.push(log);
             }
         }
-        if workload.returns_to.is_some() && !workload.logs.is_empty() {
+        if workload.returns_to.is_some() {
             let mut record = self.logs_of_visitors()?;
+            if self.is_live() {
+                let export = Export::begin(workload)?;
+                record
+                    .journals
+                    .entry(workload.name.clone())
+                    .or_insert(export);
+            }
             let marked = self.log_files(record.visitors.values().flatten())?;
             for (relative, path) in self.log_files(&workload.logs)? {
                 if let Some(file) =
@@ -304,7 +316,22 @@ impl Workloads {
                     })?;
                 }
             }
-            Ok(())
+            let Some(mut export) = record.journals.get(name).cloned() else {
+                return Ok(());
+            };
+            export.clone().send(CHUNK_BYTES, |bytes| {
+                export.offset += bytes.len() as u64;
+                deliver(LogChunk {
+                    log: journal::log_of(name),
+                    has_lines: true,
+                    bytes,
+                })?;
+                self.locked(|| {
+                    let mut record = self.logs_of_visitors()?;
+                    record.journals.insert(name.to_owned(), export.clone());
+                    write(&self.record_of_logs(), &record)
+                })
+            })
         })
     }
 
@@ -350,6 +377,7 @@ impl Workloads {
         if record.visitors.remove(name).is_none() {
             return Ok(());
         }
+        record.journals.remove(name);
         if !record.visitors.is_empty() {
             return write(&self.record_of_logs(), &record);
         }

@@ -34,13 +34,16 @@ pub(crate) struct Placement {
 
 /// An inode that this host has added, changed or removed since the workload left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Change {
+pub struct Change {
     /// Relative to its item.
     pub(crate) path: OsString,
     /// Its digest at the departure.
     pub(crate) base: Option<String>,
     /// Its digest in this host's copy.
     pub(crate) own: Option<String>,
+    /// Whether it is a directory there.
+    #[serde(default)]
+    pub(crate) is_directory: bool,
 }
 
 impl Placement {

@@ -115,9 +115,12 @@ impl Workloads {
 
     /// Returns the workload's service, if a running systemd reads these fences.
     pub(crate) fn live_unit<'a>(&self, workload: &'a Workload) -> Option<&'a str> {
-        workload.unit.as_deref().filter(|unit| {
-            self.fences == Path::new(FENCES) && is_managed() && Manager::of(unit).is_running()
-        })
+        workload.unit.as_deref().filter(|unit| self.is_live() && Manager::of(unit).is_running())
+    }
+
+    /// Returns whether a running systemd reads these fences.
+    pub(crate) fn is_live(&self) -> bool {
+        self.fences == Path::new(FENCES) && is_managed()
     }
 
     /// Returns the units that must be enabled or disabled for `workload`, and whether they are enabled now.

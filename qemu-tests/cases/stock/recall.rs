@@ -22,6 +22,11 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .spoils(),
         scenario(
+            "visited_host_ends_as_it_began: without Incus's daemon",
+            "stock_recall.py incus",
+        )
+        .spoils(),
+        scenario(
             "last_copy_does_not_expire: while its workload is due, or its owner does not answer",
             "stock_recall.py retention",
         )

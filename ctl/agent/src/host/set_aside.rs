@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Applies the configuration to the [`Store`] of directories that are set aside.
+//! Sets aside the files of a container that has left, and settles those of one that has arrived.
 
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
@@ -18,13 +18,8 @@ use pmig_switchover::Workloads;
 use std::io;
 
 impl HostMachine {
-    /// Returns the store, unless the configuration can be read and says to keep nothing.
     fn store(&self) -> Option<Store> {
-        let is_off = self
-            .config
-            .read()
-            .is_ok_and(|config| config.retention().is_zero());
-        self.state_directory().filter(|_| !is_off).map(Store::new)
+        self.state_directory().map(Store::new)
     }
 
     /// See [`Removal::begin`].

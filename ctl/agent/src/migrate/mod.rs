@@ -3,7 +3,7 @@
 
 mod causes;
 mod container_image;
-mod data;
+pub(crate) mod data;
 pub mod destination;
 pub(crate) mod driver;
 pub(crate) mod group;

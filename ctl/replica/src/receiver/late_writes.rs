@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds writes after the last round for which no member has an event: new files, and stores to a mapping.
+//! Finds writes for which no member has an event: new files, and stores to a mapping.
 
 use super::replica::Replica;
 use crate::inode;
@@ -70,7 +70,7 @@ fn has_new_data(replica: &Replica, node: NodeId, directory: Inode) -> io::Result
 }
 
 /// Unlike [`Inode::names`], it needs no `/proc`.
-fn names(directory: &Inode) -> io::Result<Vec<Vec<u8>>> {
+pub(super) fn names(directory: &Inode) -> io::Result<Vec<Vec<u8>>> {
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut names = Vec::new();
     for entry in fs::Dir::new(fs::openat(&directory.file, ".", flags, fs::Mode::empty())?)? {

@@ -26,17 +26,28 @@ pub(super) struct Members {
     /// The last components of the excluded paths.
     excluded_names: BTreeSet<Vec<u8>>,
     has_reported_entry: AtomicBool,
+    /// Whether [`Self::is_altered`] held before an earlier [`Self::take_changes`], or was unknown.
+    was_altered: AtomicBool,
+}
+
+fn untouched() -> Touched {
+    Touched {
+        since: SystemTime::now(),
+        handles: Default::default(),
+    }
 }
 
 impl Members {
     pub(super) fn new(watcher: SharedWatcher, excluded: &[Vec<u8>]) -> Self {
         let tree = watcher.lock().add_tree();
+        watcher.lock().trees[tree].touched = Some(untouched());
         Self {
             watcher,
             tree,
             count: 0,
             restored: [0].into(),
             has_reported_entry: AtomicBool::new(false),
+            was_altered: AtomicBool::new(false),
             excluded_names: excluded
                 .iter()
                 .map(|path| inode::split(path).1.to_vec())
@@ -81,7 +92,7 @@ impl Members {
         }
     }
 
-    /// Returns the members that other processes have touched since the last round.
+    /// Returns the members that other processes have touched since the last round, or else since the start.
     pub(super) fn touched(&self) -> Option<Touched> {
         self.watcher.lock().trees[self.tree].touched.clone()
     }
@@ -118,16 +129,23 @@ impl Members {
         self.has_reported_entry.load(Ordering::Relaxed)
     }
 
+    /// Returns whether [`Self::take_changes`] has had a write or such a name, or has missed events.
+    pub(super) fn has_reported_write(&self) -> bool {
+        self.has_reported_entry() || self.was_altered.load(Ordering::Relaxed)
+    }
+
     pub(super) fn take_changes(&self, is_last: bool) -> Vec<(NodeId, Change)> {
         let mut watcher = self.watcher.lock();
         watcher.poll();
         let tree = &mut watcher.trees[self.tree];
         let mut found = Vec::from_iter(tree.take_gap().map(|cause| (0, Change::Unknown(cause))));
+        if !found.is_empty() || !tree.altered.is_subset(&self.restored) {
+            self.was_altered.store(true, Ordering::Relaxed);
+        }
         tree.altered.clear();
-        tree.touched = is_last.then(|| Touched {
-            since: SystemTime::now(),
-            handles: Default::default(),
-        });
+        if is_last {
+            tree.touched = Some(untouched());
+        }
         if !tree.changes.entries.is_empty() {
             found.push((0, Change::Writers(tree.writers())));
         }

@@ -22,11 +22,13 @@ use crate::wire::Request;
 use members::Members;
 use replica::Replica;
 use std::fmt;
+use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 
 /// The replicas on the destination. Dropping it waits for RCU grace periods, so do that after the thaw.
+#[derive(Default)]
 pub struct Receiver {
     replicas: Vec<Replica>,
 }
@@ -50,12 +52,20 @@ impl Receiver {
         directories: Vec<OwnedFd>,
         account: Option<&Account>,
     ) -> Result<Self> {
-        Self::receive(
-            Channel::new(stream),
-            directories,
-            account,
-            Writers::OtherProcesses,
-        )
+        let mut receiver = Self::default();
+        receiver.attempt(stream, directories, account)?;
+        Ok(receiver)
+    }
+
+    /// Like [`Self::run`], for a new receiver that also watches the replicas after a failure.
+    pub fn attempt(
+        &mut self,
+        stream: impl Read + Write + Send,
+        directories: Vec<OwnedFd>,
+        account: Option<&Account>,
+    ) -> Result<()> {
+        let channel = Channel::new(stream);
+        self.receive(channel, directories, account, Writers::OtherProcesses)
     }
 
     /// Like [`Self::run`] on any file system, for directories whose parents keep other processes out.
@@ -64,7 +74,9 @@ impl Receiver {
         directories: Vec<OwnedFd>,
         account: Option<&Account>,
     ) -> Result<Self> {
-        Self::receive(Channel::new(stream), directories, account, Writers::Nobody)
+        let mut receiver = Self::default();
+        receiver.receive(Channel::new(stream), directories, account, Writers::Nobody)?;
+        Ok(receiver)
     }
 
     /// Makes the last round durable; the others are already. Call it before the commit, while other work goes on.
@@ -78,9 +90,6 @@ impl Receiver {
     ///
     /// Opens pass, as do new directories and special files, because a restore causes those too.
     pub fn verify(&self) -> Result<()> {
-        let is_changed = |replica: &Replica| -> std::io::Result<bool> {
-            Ok(replica.members.is_altered()? || late_writes::exist(replica)?)
-        };
         self.replicas
             .iter()
             .try_for_each(|replica| match is_changed(replica) {
@@ -93,19 +102,31 @@ impl Receiver {
             })
     }
 
+    /// Returns whether another process may have written to the replica at `index`, at any time. Another attempt would overwrite that.
+    pub fn has_foreign_writes(&self, index: usize) -> io::Result<bool> {
+        // Its inventory has not been completed, so the first round has not begun.
+        let Some(replica) = self.replicas.get(index) else {
+            return Ok(false);
+        };
+        let (members, all) = (&replica.members, || late_writes::names(&replica.root));
+        // The entries of a mount point may have been moved out of it since.
+        Ok(is_changed(replica)?
+            || members.has_reported_write()
+            || !members.changed_names(0, all)?.is_empty())
+    }
+
     fn receive(
+        &mut self,
         mut channel: Channel<'_>,
         directories: Vec<OwnedFd>,
         account: Option<&Account>,
         writers: Writers,
-    ) -> Result<Self> {
-        let mut receiver = Self::start(&mut channel, directories, writers)
+    ) -> Result<()> {
+        *self = Self::start(&mut channel, directories, writers)
             .inspect_err(|error| report(&mut channel, error))?;
-        receiver
-            .serve(&mut channel, account)
+        self.serve(&mut channel, account)
             .inspect_err(|error| report(&mut channel, error))
-            .map_err(|error| receiver.cause_of(error))?;
-        Ok(receiver)
+            .map_err(|error| self.cause_of(error))
     }
 
     /// The sender gives up when it hears of a changed name.
@@ -250,6 +271,10 @@ impl Receiver {
             })
         })
     }
+}
+
+fn is_changed(replica: &Replica) -> io::Result<bool> {
+    Ok(replica.members.is_altered()? || late_writes::exist(replica)?)
 }
 
 fn answer(channel: &mut Channel<'_>, reply: &Reply) -> Result<()> {

@@ -235,3 +235,40 @@ fn a_change_after_the_last_round_is_noticed_and_a_restore_is_not() -> TestResult
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_foreign_write_is_known_after_any_failure() -> TestResult {
+    for (script, is_written) in [
+        ("echo b >> d/f", true),
+        ("echo a > d/new", true),
+        ("echo a > new; mv new ../outside", true),
+        // File times lag by up to a tick.
+        (
+            "sleep 0.02; python3 -c 'import mmap; mmap.mmap(0, 1)[0] = 98' <> d/f",
+            true,
+        ),
+        ("cat d/f >/dev/null; chown -R 7 .", false),
+    ] {
+        for follows_failure in [false, true] {
+            let fixture = Fixture::new()?;
+            fixture.shell("mkdir d; echo a > d/f")?;
+            let ((near, far), replica) = (UnixStream::pair()?, File::open(&fixture.replica)?);
+            let thread = std::thread::spawn(move || {
+                let mut receiver = Receiver::default();
+                (receiver.attempt(far, vec![replica.into()], None), receiver)
+            });
+            let (link, sources) = (near.try_clone()?, vec![source_at(&fixture.source)?]);
+            let mut sender = Sender::start(near, sources, fixture.control.clone())?;
+            sender.round(&[])?;
+            let write = || fixture.shell(&format!("cd ../replica; {script}"));
+            (!follows_failure).then(write).transpose()?;
+            link.shutdown(std::net::Shutdown::Both)?;
+            let (result, receiver) = thread.join().map_err(|_| "the receiver has panicked")?;
+            assert!(matches!(result, Err(Error::Stream(_))), "{result:?}");
+            follows_failure.then(write).transpose()?;
+            assert_eq!(receiver.has_foreign_writes(0)?, is_written, "{script}");
+        }
+    }
+    Ok(())
+}

@@ -185,7 +185,7 @@ pub(crate) struct Touched {
 #[derive(Default)]
 pub(crate) struct WatchedTree {
     pub(crate) nodes: HashMap<Identity, NodeId>,
-    /// A receiver sets it in the last round.
+    /// A receiver sets it at the start, and again in the last round.
     pub(crate) touched: Option<Touched>,
     pub(crate) changes: Changes,
     /// The inodes that have certainly been written, renamed, linked or unlinked.

@@ -45,6 +45,7 @@ use tempfile::TempDir;
 
 const UNIT: &str = "db.service";
 const OWN: &str = "conf=own db/a/log=own db/nested/table=own db/stale=own db/table=own";
+const LEFT: &str = "conf=own db/a/log=own";
 const ARRIVED: &str = "conf=new db/a/log=own db/nested/table=new db/table=new x/spool/table=new";
 
 static STEPS_LEFT: Mutex<usize> = Mutex::new(usize::MAX);
@@ -222,6 +223,13 @@ impl Host {
         self.settle(migration, Role::Source, Outcome::Committed)
     }
 
+    /// Rolls an arrival back, as an agent does that has seen no other process write to the replicas.
+    fn roll_back(guard: ArrivalGuard) -> io::Result<()> {
+        let replicas = guard.replicas();
+        drop(guard);
+        replicas.reuse(|_| Ok(false))
+    }
+
     /// Returns what an attempt finds in the staging directory of the first item.
     fn basis(&self) -> io::Result<String> {
         let guard = self.workloads.stage(random_id()?, &self.workload, "a")?;
@@ -260,16 +268,36 @@ fn home() -> io::Result<Host> {
     Ok(host)
 }
 
-/// Runs `case` with a new host and ever more steps, until it no longer crashes.
-fn at_every_step(case: impl Fn(&Host, MigrationId, usize) -> io::Result<bool>) -> io::Result<()> {
-    for has_volume in [false, true] {
-        let mut steps = 0;
-        while case(&Host::with_volume(has_volume)?, random_id()?, steps)? {
-            steps += 1;
-        }
-        assert!(steps > 3);
+/// Returns such a host after the workload has left it: for good, or in a temporary drain if it `is_due` to return.
+fn left_home(is_due: bool) -> io::Result<Host> {
+    let mut host = home()?;
+    host.workload.returns_to = is_due.then(|| "a".into());
+    host.leave().map(|()| host)
+}
+
+/// Returns a host that a temporary drain is about to send the workload to.
+fn spare() -> io::Result<Host> {
+    let mut host = Host::new()?;
+    host.workload.returns_to = Some("a".into());
+    fs::create_dir(&host.workloads.logs)?;
+    Ok(host)
+}
+
+/// Runs `case` with ever more steps, until it no longer crashes.
+fn until_complete(mut case: impl FnMut(usize) -> io::Result<bool>) -> io::Result<()> {
+    let mut steps = 0;
+    while case(steps)? {
+        steps += 1;
     }
+    assert!(steps > 3);
     Ok(())
+}
+
+/// Does that with a new host each time, without a volume and with one.
+fn at_every_step(case: impl Fn(&Host, MigrationId, usize) -> io::Result<bool>) -> io::Result<()> {
+    [false, true].into_iter().try_for_each(|has_volume| {
+        until_complete(|steps| case(&Host::with_volume(has_volume)?, random_id()?, steps))
+    })
 }
 
 #[test]
@@ -361,9 +389,9 @@ fn a_source_in_doubt_stays_fenced_with_its_data() -> io::Result<()> {
     );
     host.settle(migration, Role::Source, Outcome::Committed)?;
     assert!(files(&host.workloads.fences)?.contains("moved to b"));
-    host.assert_settled("conf=own db/a/log=own", Some(Fenced::Away), 0)?;
+    host.assert_settled(LEFT, Some(Fenced::Away), 0)?;
     host.workloads.forget(UNIT)?;
-    host.assert_settled("conf=own db/a/log=own", None, 0)
+    host.assert_settled(LEFT, None, 0)
 }
 
 #[test]
@@ -374,23 +402,49 @@ fn only_an_earlier_copy_of_the_same_lineage_is_a_basis() -> io::Result<()> {
     host.leave()?;
     host.workload.lineage = "second".into();
     assert_eq!(host.basis()?, "");
-    drop(host.receive(random_id()?)?);
+    Host::roll_back(host.receive(random_id()?)?)?;
     assert_eq!(host.basis()?, "table=new");
     host.workload.lineage = "first".into();
     assert_eq!(host.basis()?, "table=own");
-    host.assert_settled("conf=own db/a/log=own", Some(Fenced::Away), 0)
+    host.assert_settled(LEFT, Some(Fenced::Away), 0)
 }
 
 #[test]
 #[ignore = "needs root"]
-fn a_replica_that_another_process_has_written_is_not_overwritten() -> io::Result<()> {
-    let (host, line) = (home()?, Path::new("db/nested/line"));
-    let mut guard = host.receive(random_id()?)?;
-    fs::write(host.data.join(line), "cron")?;
-    guard.preserve(&host.data.join(line))?;
-    drop(guard);
-    assert_eq!(host.basis()?, "");
-    assert!(files(&host.workloads.state.join("set-aside"))?.contains("line=cron"));
+fn a_replica_that_another_process_may_have_written_is_not_overwritten() -> io::Result<()> {
+    for is_watched in [true, false] {
+        let host = home()?;
+        let guard = host.receive(random_id()?)?;
+        let replicas = guard.replicas();
+        fs::write(host.data.join("db/nested/line"), "cron")?;
+        drop(guard);
+        // Otherwise the agent has crashed.
+        if is_watched {
+            replicas.reuse(|index| Ok(index == 0))?;
+        }
+        assert_eq!(host.basis()?, "");
+        assert!(files(&host.workloads.state.join("set-aside"))?.contains("line=cron"));
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_drain_knows_that_the_return_would_be_refused() -> io::Result<()> {
+    let mut host = Host::with_volume(true)?;
+    assert_eq!(host.workloads.check_return(&host.workload)?, []);
+    host.workload.items = vec![host.workload.items[1].clone()];
+    let _inner = MountGuard::new(host.data.join("db/wal"))?;
+    for (treatment, bytes, cause) in [
+        (Treatment::Moved, u64::MAX, "MiB are free)"),
+        (Treatment::Copied, 0, "wal is a mount point)"),
+    ] {
+        let item = &mut host.workload.items[0];
+        (item.treatment, item.bytes) = (treatment, bytes);
+        let risk = host.workloads.check_return(&host.workload)?.remove(0);
+        assert_eq!(risk.obstacle.code, "recall-refused");
+        assert!(risk.object.ends_with(cause), "{risk:?}");
+    }
     Ok(())
 }
 

@@ -7,31 +7,24 @@ use crate::Standing;
 use pmig_host::workload::Member;
 use pmig_host::workload::Trigger;
 
-const LEFT: &str = "conf=own db/a/log=own";
-
 #[test]
 #[ignore = "needs root"]
 fn a_broken_return_can_be_taken_back_after_any_crash() -> io::Result<()> {
-    for steps in 0.. {
-        let (host, migration) = (home()?, random_id()?);
-        host.leave()?;
+    until_complete(|steps| {
+        let (host, migration) = (left_home(false)?, random_id()?);
         let has_crashed = crashes(steps, || host.receive(migration).map(ArrivalGuard::keep));
         host.settle(migration, Role::Destination, Outcome::Aborted)?;
         assert_eq!(host.fence()?, Some(Fenced::Away));
         host.workloads.take_back(UNIT)?;
         assert_eq!((files(&host.data)?.as_str(), host.fence()?), (OWN, None));
-        if !has_crashed {
-            break;
-        }
-    }
-    Ok(())
+        Ok(has_crashed)
+    })
 }
 
 #[test]
 #[ignore = "needs root"]
 fn a_return_without_room_is_refused_and_leaves_the_earlier_copy_whole() -> io::Result<()> {
-    let mut host = home()?;
-    host.leave()?;
+    let mut host = left_home(false)?;
     host.workload.items[0].bytes = u64::MAX;
     let refusal = host.workloads.check(&host.workload)?.remove(0);
     assert_eq!(refusal.obstacle.code, "data-unplaceable");
@@ -49,8 +42,7 @@ fn a_return_without_room_is_refused_and_leaves_the_earlier_copy_whole() -> io::R
 #[test]
 #[ignore = "needs root"]
 fn a_return_displaces_what_a_package_has_created_meanwhile() -> io::Result<()> {
-    let host = home()?;
-    host.leave()?;
+    let host = left_home(false)?;
     fs::write(host.data.join("db/fresh"), "postinst")?;
     host.arrive()?;
     assert_eq!(
@@ -116,9 +108,7 @@ fn a_checkpoint_fences_a_service_and_leaves_its_data() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_take_back_asks_the_lost_host_until_that_has_no_copy() -> io::Result<()> {
-    let mut host = home()?;
-    host.workload.returns_to = Some("a".into());
-    host.leave()?;
+    let host = left_home(true)?;
     host.workloads.take_back(UNIT)?;
     for (standing, conflicts) in [(Standing::Owned, 1), (Standing::Gone, 0)] {
         let (workload, rival) = host.workloads.rivals()?.remove(0);
@@ -136,8 +126,7 @@ fn a_take_back_asks_the_lost_host_until_that_has_no_copy() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_dropped_record_leaves_nothing_to_recall() -> io::Result<()> {
-    let host = home()?;
-    host.leave()?;
+    let host = left_home(false)?;
     let kept = host.workloads.store().entries()?;
     for (name, absent) in [("another", 1), (UNIT, 0)] {
         host.workloads.drop_record(name)?;
@@ -150,8 +139,7 @@ fn a_dropped_record_leaves_nothing_to_recall() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_dry_run_keeps_the_conflict_of_a_container_that_was_not_drained() -> io::Result<()> {
-    let host = home()?;
-    host.leave()?;
+    let host = left_home(false)?;
     let mut known = host.workloads.residence(UNIT)?;
     known.workload.returns_to = None;
     for (name, rivals) in [("transient.service", 0), ("container:docker/web", 1)] {
@@ -170,9 +158,7 @@ fn a_dry_run_keeps_the_conflict_of_a_container_that_was_not_drained() -> io::Res
 #[test]
 #[ignore = "needs root"]
 fn a_second_copy_is_a_conflict() -> io::Result<()> {
-    let mut host = home()?;
-    host.workload.returns_to = Some("a".into());
-    host.leave()?;
+    let host = left_home(true)?;
     let found = |runs: bool| host.workloads.second_copies_by(|_| Ok(runs));
     assert_eq!(found(false)?, []);
     let returning = host.workloads.stage(random_id()?, &host.workload, "b")?;
@@ -233,7 +219,7 @@ fn a_failed_arrival_keeps_the_replica_of_a_volume() -> io::Result<()> {
     let guard = host.receive(migration)?;
     fs::rename(&guard.managed()[0].1, &volume)?;
     host.workloads.withdraw_volumes(migration)?;
-    drop(guard);
+    Host::roll_back(guard)?;
     assert_eq!(host.basis()?, "table=new");
     Ok(())
 }
@@ -241,8 +227,7 @@ fn a_failed_arrival_keeps_the_replica_of_a_volume() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_visitor_remembers_where_it_returns_to() -> io::Result<()> {
-    let mut host = Host::new()?;
-    host.workload.returns_to = Some("a".into());
+    let host = spare()?;
     host.arrive()?;
     let mut found = Workload {
         name: UNIT.into(),

@@ -31,9 +31,7 @@ fn kept(host: &Host, elapsed: Duration, confirms: bool) -> io::Result<usize> {
 #[test]
 #[ignore = "needs root"]
 fn a_copy_is_kept_while_its_workload_is_due_to_return() -> io::Result<()> {
-    let mut host = home()?;
-    host.workload.returns_to = Some("a".into());
-    host.leave()?;
+    let host = left_home(true)?;
     assert_eq!(kept(&host, WEEK, true)?, 2);
     host.workloads.take_back(UNIT)?;
     host.assert_settled(OWN, None, 1)
@@ -42,8 +40,7 @@ fn a_copy_is_kept_while_its_workload_is_due_to_return() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_copy_is_kept_until_its_time_is_over_and_its_owner_confirms() -> io::Result<()> {
-    let host = home()?;
-    host.leave()?;
+    let host = left_home(false)?;
     assert_eq!(kept(&host, WEEK, false)?, 2);
     assert_eq!(kept(&host, WEEK / 2, true)?, 2);
     host.workloads.forget(UNIT)?;
@@ -90,8 +87,7 @@ fn a_return_finishes_a_departure_that_has_failed_to_settle() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_forgotten_copy_is_kept_if_no_host_can_confirm_it() -> io::Result<()> {
-    let host = home()?;
-    host.leave()?;
+    let host = left_home(false)?;
     host.workloads.forget(UNIT)?;
     host.workloads.hear_forgotten(UNIT, true)?;
     assert_eq!(kept(&host, WEEK, true)?, 2);

@@ -7,13 +7,6 @@ use crate::LogChunk;
 use pmig_host::logs::Log;
 use std::io::Write;
 
-fn visited() -> io::Result<Host> {
-    let mut host = Host::new()?;
-    host.workload.returns_to = Some("a".into());
-    fs::create_dir(&host.workloads.logs)?;
-    Ok(host)
-}
-
 fn end_visits(host: &Host) -> io::Result<()> {
     host.workloads.end_visits(&host.workloads.visits()?)
 }
@@ -26,8 +19,8 @@ fn append(path: PathBuf, text: &str) -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_visited_host_ends_as_it_began_after_any_crash() -> io::Result<()> {
-    for steps in 0.. {
-        let host = visited()?;
+    until_complete(|steps| {
+        let host = spare()?;
         host.arrive()?;
         assert_eq!(host.workloads.custody(UNIT, "first")?, Custody::Visiting);
         assert_eq!(host.workloads.visits()?, []);
@@ -45,18 +38,14 @@ fn a_visited_host_ends_as_it_began_after_any_crash() -> io::Result<()> {
         );
         host.workloads.forget(UNIT)?;
         assert_eq!(host.workloads.rivals()?, []);
-        if !has_crashed {
-            break;
-        }
-    }
-    Ok(())
+        Ok(has_crashed)
+    })
 }
 
 #[test]
 #[ignore = "needs root"]
 fn a_fence_that_is_older_than_the_visit_stays() -> io::Result<()> {
-    let mut host = home()?;
-    host.leave()?;
+    let mut host = left_home(false)?;
     host.workload.returns_to = Some("a".into());
     host.arrive()?;
     host.leave()?;
@@ -71,7 +60,7 @@ fn a_fence_that_is_older_than_the_visit_stays() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn what_a_visitor_has_not_taken_along_is_kept() -> io::Result<()> {
-    let mut host = visited()?;
+    let mut host = spare()?;
     host.arrive()?;
     let conf = host.workload.items.remove(2);
     host.leave()?;
@@ -92,7 +81,7 @@ fn what_a_visitor_has_not_taken_along_is_kept() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_visitor_takes_home_the_data_that_it_no_longer_has_open() -> io::Result<()> {
-    let mut host = visited()?;
+    let mut host = spare()?;
     host.arrive()?;
     assert!(host.workloads.missed_by(&host.workload)?.is_empty());
     let spool = host.workload.items.remove(3).path;
@@ -110,7 +99,7 @@ fn a_new_instance_gets_empty_directories_and_no_conflict() -> io::Result<()> {
         let nested = host.data.join("db/nested");
         std::os::unix::fs::chown(&nested, Some(7), Some(8))?;
         host.leave()?;
-        host.assert_settled("conf=own db/a/log=own", Some(Fenced::Away), 0)?;
+        host.assert_settled(LEFT, Some(Fenced::Away), 0)?;
         host.workloads.forget(UNIT)?;
         let status = nested.metadata()?;
         assert_eq!(
@@ -133,7 +122,7 @@ fn a_new_instance_gets_empty_directories_and_no_conflict() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn each_line_of_a_visit_goes_home_once() -> io::Result<()> {
-    let (mut host, elsewhere) = (visited()?, tempfile::tempdir()?);
+    let (mut host, elsewhere) = (spare()?, tempfile::tempdir()?);
     let home = Workloads {
         logs: elsewhere.path().into(),
         ..host.workloads.clone()
@@ -197,7 +186,7 @@ fn each_line_of_a_visit_goes_home_once() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_log_outside_the_log_directory_is_refused() -> io::Result<()> {
-    let mut host = visited()?;
+    let mut host = spare()?;
     host.workload.logs = vec![Log {
         path: "../escape".into(),
         ..Log::default()

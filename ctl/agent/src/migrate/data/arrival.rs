@@ -21,11 +21,10 @@ use pmig_proto::PlaceData;
 use pmig_replica::Error;
 use pmig_replica::Receiver;
 use pmig_switchover::ArrivalGuard;
+use pmig_switchover::Replicas;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::mpsc;
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -36,6 +35,7 @@ use std::time::Duration;
 pub(crate) struct DataArrival {
     thread: Option<ReceiverThread>,
     guard: Option<ArrivalGuard>,
+    replicas: Option<Replicas>,
     is_in_group: bool,
     is_complete: bool,
 }
@@ -57,11 +57,9 @@ impl DataArrival {
             .take_if(|home| *home == agent.cluster.name());
         let source = link.node().unwrap_or_else(|| link.peer());
         let guard = workloads(agent)?.stage(migration, &arriving, &source);
-        let directories = self
-            .guard
-            .insert(guard.map_err(&failed)?)
-            .directories()
-            .map_err(&failed)?;
+        let guard = self.guard.insert(guard.map_err(&failed)?);
+        self.replicas = Some(guard.replicas());
+        let directories = guard.directories().map_err(&failed)?;
         link.send(&DataStaged(
             directories.iter().map(Option::is_some).collect(),
         ))?;
@@ -139,26 +137,14 @@ impl DataArrival {
 
 impl Drop for DataArrival {
     fn drop(&mut self) {
-        // The thread ends first.
-        let changed = self.thread.take().map(|thread| thread.changed.clone());
-        if let (Some(path), Some(guard)) = (
-            changed.as_ref().and_then(|path| path.get()),
-            &mut self.guard,
-        ) {
-            if let Err(error) = guard.preserve(path) {
-                tracing::error!(%error, ?path, "the next attempt overwrites what another process has written");
+        // The thread ends first, and the replicas are watched until they have left their paths.
+        let receiver = self.thread.take().and_then(|mut thread| thread.stop());
+        drop(self.guard.take());
+        if let Some((replicas, receiver)) = self.replicas.take().zip(receiver) {
+            if let Err(error) = replicas.reuse(|index| receiver.has_foreign_writes(index)) {
+                tracing::warn!(%error, "another attempt sends all data again");
             }
         }
-    }
-}
-
-/// Maps an error, and records in `changed` where another process has written.
-fn failure_in(changed: &OnceLock<PathBuf>) -> impl Fn(Error) -> Failure + '_ {
-    move |error| {
-        if let Error::ReplicaChanged(path, _) = &error {
-            changed.get_or_init(|| path.clone());
-        }
-        replication_failure(error)
     }
 }
 
@@ -168,10 +154,9 @@ struct ReceiverThread {
     connection: Box<dyn Connection>,
     /// The results of the rounds, and then of the sync.
     results: mpsc::Receiver<Result<(), Failure>>,
-    handle: Option<JoinHandle<Option<Receiver>>>,
+    handle: Option<JoinHandle<Receiver>>,
     /// Kept until after the thaw, because its drop is slow.
     receiver: Option<Receiver>,
-    changed: Arc<OnceLock<PathBuf>>,
 }
 
 impl ReceiverThread {
@@ -184,36 +169,46 @@ impl ReceiverThread {
         let stream = connection.try_clone().map_err(&lost)?;
         let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
         let (outbox, results) = mpsc::channel();
-        let changed = Arc::new(OnceLock::new());
-        let shared = Arc::clone(&changed);
         let work = move || {
-            let received = Receiver::run(stream, directories, None).map_err(failure_in(&shared));
+            let mut receiver = Receiver::default();
+            let received = receiver.attempt(stream, directories, None);
             drop(guard);
-            outbox
-                .send(received.as_ref().map(|_| ()).map_err(Failure::clone))
-                .ok()?;
-            let receiver = received.ok()?;
-            outbox
-                .send(receiver.sync().map_err(replication_failure))
-                .ok()?;
-            Some(receiver)
+            // Nobody waits for the results of an arrival that has failed.
+            let report = |result: Result<(), Error>| {
+                outbox.send(result.map_err(replication_failure)).is_ok()
+            };
+            let is_complete = received.is_ok();
+            if report(received) && is_complete {
+                report(receiver.sync());
+            }
+            receiver
         };
         let handle = thread::Builder::new().name("data".into()).spawn(work);
         Ok(Self {
             connection,
             results,
             receiver: None,
-            changed,
             handle: Some(handle.map_err(system_error("a thread"))?),
         })
     }
 
-    fn verify(&mut self) -> Result<(), Failure> {
+    /// Waits for the end of the thread. Returns `None` after a panic, which has been logged.
+    fn join(&mut self) -> Option<&Receiver> {
         if let Some(handle) = self.handle.take() {
-            self.receiver = handle.join().map_err(|_| thread_ended())?;
+            self.receiver = handle.join().ok();
         }
-        let receiver = self.receiver.as_ref().ok_or_else(thread_ended)?;
-        receiver.verify().map_err(failure_in(&self.changed))
+        self.receiver.as_ref()
+    }
+
+    fn stop(&mut self) -> Option<Receiver> {
+        self.connection.shutdown();
+        self.join();
+        self.receiver.take()
+    }
+
+    fn verify(&mut self) -> Result<(), Failure> {
+        let receiver = self.join().ok_or_else(thread_ended)?;
+        receiver.verify().map_err(replication_failure)
     }
 
     fn wait(&self) -> Result<(), Failure> {
@@ -223,8 +218,6 @@ impl ReceiverThread {
 
 impl Drop for ReceiverThread {
     fn drop(&mut self) {
-        self.connection.shutdown();
-        // A panic has been logged.
-        let _ = self.handle.take().map(JoinHandle::join);
+        self.stop();
     }
 }

@@ -41,6 +41,10 @@ const SHORT_ROUND: Duration = Duration::from_millis(100);
 /// Hashing so much does not lengthen the pause noticeably.
 const SMALL_ITEM_BYTES: u64 = 1 << 20;
 
+/// A last round that compares fewer bytes and inodes is not worth a note, whatever has made it compare them.
+const NOTED_BYTES: u64 = 32 << 20;
+const NOTED_INODES: u64 = 2000;
+
 /// The data that leaves. The default has none, and does nothing.
 #[derive(Debug, Default)]
 pub(crate) struct DataDeparture {
@@ -206,9 +210,12 @@ impl DataDeparture {
                 let path = item.path.display();
                 format!("in the pause, all of {path} is read: --copy-dir moves it instead")
             });
+        let is_long =
+            self.last.bytes_compared >= NOTED_BYTES || self.last.inodes_compared >= NOTED_INODES;
         self.last
             .fallbacks
             .iter()
+            .filter(move |_| is_long)
             .map(|fallback| format!("in the pause, {fallback}"))
             .chain(hashed)
     }

@@ -14,6 +14,7 @@
 //! `Prepare`, and if they share data, before `Capture` too.
 
 pub(super) mod arrival;
+pub(crate) mod conflicts;
 pub(super) mod departure;
 mod rounds;
 

@@ -17,6 +17,7 @@ use crate::retry::Retries;
 use crate::retry::Step;
 use crate::risks;
 use crate::survey::Survey;
+use crate::way_back;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::source;
@@ -113,6 +114,7 @@ impl SourceRun<'_> {
                         .and_then(|address| agent_address_obstacle(&ours, address)),
                 );
                 ours.extend(agent.machine.fit(&peer.welcome.facts, &survey.records)?);
+                ours.extend(way_back::obstacles(agent, &plan, link, &survey)?);
                 let renumbering = Renumbering::of(&survey, &plan, link)?;
                 peer::send_offer(link, &*renumbering.offer(&survey)?)?;
                 // Its checks read up to a gigabyte for each item of data.

@@ -17,6 +17,7 @@ use crate::api::migrate::Migrated;
 use crate::host::common::first_pid;
 use crate::machine::Source;
 use crate::migrate::causes::reason_or;
+use crate::migrate::data::conflicts;
 use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::driver::Held;
 use crate::migrate::group::Group;
@@ -249,6 +250,8 @@ impl SourceRun<'_> {
         self.wait_for_group()?;
         let planned = self.tuning(&admitted);
         if admitted.plan.request.dry_run {
+            let data = (&admitted.survey, &admitted.renumbering.map);
+            conflicts::check(self.agent, &self.address_of(&peer.link), data, self.cancel)?;
             return Ok(self.end_dry_run(peer, admitted, planned.strategy));
         }
         let mut prepared = self.prepare(peer, &admitted, planned)?;
