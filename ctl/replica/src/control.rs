@@ -22,7 +22,6 @@ pub struct Control {
 
 /// The data that the rounds so far have to compare, and to send if it differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// Equals the total at the end of a round.
     pub bytes_done: u64,

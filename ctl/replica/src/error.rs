@@ -8,7 +8,6 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a replication has failed. Each error ends it, and leaves the stream unusable. Paths are those of the source.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The source cannot read a file.
     #[error("cannot read {0}: {1}")]

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 /// What a round has done.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Round {
     /// The inodes that were compared with the replica.
     pub inodes_compared: u64,
@@ -24,7 +23,6 @@ pub struct Round {
 
 /// A slower method that a round has used for a tree, with the cause. The replica is right all the same.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Fallback {
     /// It is unknown which files have changed.
     Rescan(PathBuf, String),

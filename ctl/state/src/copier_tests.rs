@@ -230,7 +230,7 @@ fn copy_by_deltas(seed: u64, directory: &str) -> TestResult {
     staged.prepare(&survey, CaptureMode::Running)?;
     let wants = BlockRequest::from_records(&staged.wanted(&survey)?)?;
     let mut link = Interleaved(job.clone(), Vec::new());
-    deltas.send_first(&survey, wants, &mut link)?;
+    deltas.send_tracked(&survey, wants, &mut link, None)?;
     stream::send_end(&mut link)?;
     staged.receive_first(&survey, &mut link.1.as_slice())?;
     let mut job = lock(&job);

@@ -28,11 +28,7 @@ impl LeaseSet {
             Err(error) if error.errno() == Some(libc::EOPNOTSUPP) => return Ok(None),
             Err(error) => return Err(io::Error::other(error)),
         };
-        match set.renew() {
-            // An older module has returned a shmem tracker.
-            Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => Ok(None),
-            renewed => renewed.map(|()| Some(set)),
-        }
+        set.renew().map(|()| Some(set))
     }
 
     fn request(&self, number: u32, argument: libc::c_int) -> io::Result<()> {

@@ -10,10 +10,6 @@ use std::os::fd::BorrowedFd;
 use std::ptr;
 use std::sync::LazyLock;
 
-/// `PAGE_IS_WPALLOWED`: writes to the page can be tracked (`UFFD_FEATURE_WP_ASYNC`).
-pub const WATCHED: u64 = general::PAGE_IS_WPALLOWED as u64;
-/// The page was written since it was write-protected.
-pub const WRITTEN: u64 = general::PAGE_IS_WRITTEN as u64;
 /// The page belongs to a file.
 pub const FILE: u64 = general::PAGE_IS_FILE as u64;
 /// The page is in memory.

@@ -51,16 +51,6 @@ pub fn possible_cpus() -> u32 {
     try_possible_cpus().unwrap_or(1)
 }
 
-/// Takes ownership of a descriptor that the kernel has just installed in this process, and that nothing else knows.
-///
-/// This function is unsound: it is safe to call, but cannot check that `number` is open and has no other owner. pmig
-/// does not use it; it remains because it is a released path.
-#[deprecated(note = "unsound: use `OwnedFd::from_raw_fd`")]
-pub fn own_descriptor(number: u32) -> OwnedFd {
-    // SAFETY: not guaranteed. It rests on the caller, as documented above.
-    unsafe { OwnedFd::from_raw_fd(number as i32) }
-}
-
 /// Duplicates the descriptor `fd` of the thread `tid`.
 pub fn copy_descriptor((tid, fd): (u32, u32)) -> io::Result<OwnedFd> {
     let thread = thread_open(tid)?;

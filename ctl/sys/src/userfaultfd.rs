@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! userfaultfd(2), for dirty tracking and post-copy of another process (include/uapi/linux/userfaultfd.h).
+//! userfaultfd(2), for post-copy of another process (include/uapi/linux/userfaultfd.h).
 
 use crate::check_errno;
 use linux_raw_sys::general;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;
-use std::fs::OpenOptions;
 use std::io;
 use std::io::Read;
 use std::ops::Range;
@@ -15,18 +14,12 @@ use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 
-/// With these features a write fault never blocks the program.
-const TRACKING_FEATURES: u64 = (general::UFFD_FEATURE_PAGEFAULT_FLAG_WP
-    | general::UFFD_FEATURE_WP_HUGETLBFS_SHMEM
-    | general::UFFD_FEATURE_WP_UNPOPULATED
-    | general::UFFD_FEATURE_WP_ASYNC) as u64;
 /// These features report changes to the mappings.
 const POSTCOPY_FEATURES: u64 = (general::UFFD_FEATURE_EVENT_FORK
     | general::UFFD_FEATURE_EVENT_REMAP
     | general::UFFD_FEATURE_EVENT_REMOVE
     | general::UFFD_FEATURE_EVENT_UNMAP) as u64;
 const UFFDIO_REGISTER_MODE_MISSING: u64 = general::UFFDIO_REGISTER_MODE_MISSING as u64;
-const UFFDIO_REGISTER_MODE_WP: u64 = general::UFFDIO_REGISTER_MODE_WP as u64;
 /// Size of `struct uffd_msg`.
 const MESSAGE: usize = 32;
 /// `_IOWR`, `_IOR`
@@ -117,12 +110,6 @@ fn control<T>(
         .map(drop)
 }
 
-/// Opens `/dev/userfaultfd`, through which the module creates a userfaultfd for a process.
-pub fn device() -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).open("/dev/userfaultfd")
-}
-
 fn handshake(one: BorrowedFd<'_>, features: u64) -> io::Result<()> {
     const UFFD_API: u64 = general::UFFD_API as u64;
     let mut api = Api {
@@ -141,16 +128,6 @@ fn register(one: BorrowedFd<'_>, part: &Range<u64>, mode: u64) -> io::Result<()>
         ioctls: 0,
     };
     control(one, IOWR, 0, &mut register)
-}
-
-/// Performs the API handshake for asynchronous write tracking: a write only marks the page.
-pub fn init_write_tracking(watch: BorrowedFd<'_>) -> io::Result<()> {
-    handshake(watch, TRACKING_FEATURES)
-}
-
-/// Registers a mapping for write tracking. Fails if the mapping does not support it.
-pub fn watch(watch: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<()> {
-    register(watch, part, UFFDIO_REGISTER_MODE_WP)
 }
 
 /// Performs the API handshake for post-copy.

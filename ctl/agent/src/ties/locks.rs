@@ -7,7 +7,6 @@ use crate::ties::table::TieTable;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_state::image::tree::Tree;
-use pmig_state::resources::homefs::locks::duplicates_locks;
 use pmig_state::resources::homefs::locks::reclaim;
 use std::io;
 use std::os::fd::AsFd;
@@ -25,8 +24,7 @@ fn server_of(table: &TieTable, tree: &Tree) -> io::Result<Option<Record>> {
 /// Notes in a survey whether its locks keep it a visitor even at home.
 pub(crate) fn check(table: &TieTable, tree: &mut Tree) -> io::Result<()> {
     if let Some((server, image)) = server_of(table, tree)?.zip(tree.homefs.image.as_mut()) {
-        image.has_locked = image.has_locked
-            && (!duplicates_locks()? || reclaim::has_remote_locks(server.process.pid)?);
+        image.has_locked = image.has_locked && reclaim::has_remote_locks(server.process.pid)?;
     }
     Ok(())
 }

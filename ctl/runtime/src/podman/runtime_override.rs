@@ -10,7 +10,6 @@ use crate::container::workspace::Workspace;
 use crate::container::wrapper;
 use crate::podman::archive;
 use crate::podman::archive::SHARED_MEMORY;
-use crate::podman::cli;
 use crate::podman::cli::Podman;
 use crate::podman::pod::Pod;
 use crate::podman::rootless;
@@ -25,7 +24,6 @@ use std::io::BufReader;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
-use std::process::Command;
 
 const OVERRIDE: &str = "CONTAINERS_CONF_OVERRIDE";
 
@@ -44,22 +42,11 @@ const TOO_EARLY: &str = "complete network setup";
 #[derive(Debug)]
 pub struct RuntimeShim {
     directory: PathBuf,
-    /// Set if the directory is its own.
-    _workspace: Option<Workspace>,
 }
 
 impl RuntimeShim {
-    /// Creates the files in a new `directory`, which is removed on drop. `has_ports` lets podman reserve the container's
-    /// ports, which it cannot do for an address that only arrives with the container.
-    pub fn new(directory: &Path, has_ports: bool) -> io::Result<Self> {
-        let workspace = Workspace::new(directory)?;
-        let directory = Self::within(&workspace, Podman::ROOT, has_ports)?.directory;
-        Ok(Self {
-            directory,
-            _workspace: Some(workspace),
-        })
-    }
-
+    /// Creates the files in `workspace`. `has_ports` lets podman reserve the container's ports, which it cannot do for an address
+    /// that only arrives with the container.
     fn within(workspace: &Workspace, podman: Podman, has_ports: bool) -> io::Result<Self> {
         let directory = match podman.user {
             Some(_) => workspace.public()?,
@@ -82,20 +69,7 @@ impl RuntimeShim {
         );
         wrapper::write_public(&directory.join(PORTS_ONLY), &engine)?;
         wrapper::write_public(&directory.join("containers.conf"), &(settings + &engine))?;
-        Ok(Self {
-            directory,
-            _workspace: None,
-        })
-    }
-
-    /// Returns the path of the agent's socket.
-    pub fn socket(&self) -> PathBuf {
-        wrapper::socket(&self.directory)
-    }
-
-    /// Returns a path for podman's log.
-    pub fn log(&self) -> PathBuf {
-        self.directory.join("log")
+        Ok(Self { directory })
     }
 
     /// Returns the path of the checkpoint archive.
@@ -109,13 +83,6 @@ impl RuntimeShim {
             (OVERRIDE, self.directory.join("containers.conf").into()),
             ("PATH", wrapper::search_path(&self.directory).into()),
         ]
-    }
-
-    /// Returns a podman command that uses them.
-    pub fn podman(&self, words: &[&str]) -> Command {
-        let mut command = cli::as_caller(&self.variables());
-        command.args(words);
-        command
     }
 }
 

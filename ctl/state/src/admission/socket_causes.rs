@@ -53,7 +53,7 @@ pub(super) fn find(records: &[u8], obstacle: &Obstacle, file: u32) -> Option<Str
         })
 }
 
-/// Returns the module's own words. One before 0.9.0 has none.
+/// Returns the module's own words.
 fn stated(records: &[u8], socket: u32) -> Option<String> {
     let all = Reader::new(records).map_while(Result::ok);
     all.filter(|record| record.kind == Kind::SocketCause)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The part of a capture that the source agent does in user space.
 //!
-//! [`describe_mounts`] and then [`describe`] complete the module's records, and [`scan_tree`] lists the pages for the
+//! [`describe_mounts`] and then [`describe`] complete the module's records, and [`scan_precopied`] lists the pages for the
 //! module to send. Nothing here has an effect that the processes can observe.
 
 pub mod leftovers;
@@ -31,13 +31,8 @@ use pmig_runtime::container::image::Container;
 use pmig_wire::pages::PageRange;
 use std::collections::HashMap;
 
-/// Returns the pages to send for each process, in tree order, and records which pages children share with their
-/// parents.
-pub fn scan_tree(tree: &mut Tree) -> Result<Vec<Vec<PageRange>>, CaptureError> {
-    scan_precopied(tree, &HashMap::new())
-}
-
-/// Like [`scan_tree`], for processes that have `clean` pages, by host PID. A staged process inherits nothing.
+/// Returns the pages to send for each process, in tree order, and records which pages children share with their parents.
+/// `clean` has the pre-copied pages, by host PID. A staged process inherits nothing.
 pub fn scan_precopied(
     tree: &mut Tree,
     clean: &HashMap<u32, CleanPages>,

@@ -66,7 +66,7 @@ pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new("PR_TIMER_CREATE_REST
 pub(crate) const THP_IF_ADVISED: Feature = Feature::new("PR_THP_DISABLE_EXCEPT_ADVISED", || {
     is_supported("THP_EXCEPT_ADVISED")
 });
-/// What the module of 0.4.0, which stays loaded after an upgrade, cannot restore before Linux 7.2.
+/// The module has neither of these if its kernel was configured without them.
 pub(crate) const RINGS: Feature = Feature::new("io_uring in the loaded pmig module", || {
     is_supported("io_uring")
 });
@@ -98,7 +98,7 @@ fn has_sysctl(name: &str) -> io::Result<bool> {
 }
 
 /// Asks the module, whose build has probed the kernel's source (kmod/src/kx/compat/probes.mk).
-/// Modules of 0.3.0 and before lack the parameter, and support all.
+/// Without a module, nothing is known to be unsupported.
 pub(crate) fn is_supported(name: &str) -> io::Result<bool> {
     let all = fs::read_to_string("/sys/module/pmig/parameters/unsupported").unless_gone()?;
     Ok(all.is_none_or(|all| all.split_whitespace().all(|other| other != name)))

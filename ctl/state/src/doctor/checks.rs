@@ -341,7 +341,7 @@ fn check_module(module: &Result<ModuleInfo, KernelError>, release: &str) -> Vec<
     vec![
         Check::of(
             "module",
-            info.abi == tool,
+            info.is_usable(),
             format!(
                 "loaded, {}, ABI {} (pmigctl has {tool})",
                 info.version, info.abi
@@ -506,7 +506,7 @@ mod tests {
     fn module() -> ModuleInfo {
         ModuleInfo {
             abi: pmig_wire::ABI_VERSION,
-            version: "0.1.0".into(),
+            version: env!("CARGO_PKG_VERSION").into(),
             release: "7.3.4".into(),
             harvested: u32::MAX,
         }

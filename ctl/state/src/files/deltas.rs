@@ -104,18 +104,8 @@ pub(crate) fn huge_pages(tree: &Tree, of: &OpenFile) -> Option<Vec<Range<u64>>> 
 }
 
 impl Deltas {
-    /// Sends the blocks that the destination lacks while the processes run. Unreadable files are left for after the
-    /// freeze.
-    pub fn send_first(
-        &mut self,
-        tree: &Tree,
-        wants: Vec<BlockRequest>,
-        to: &mut dyn Write,
-    ) -> io::Result<u64> {
-        self.send_tracked(tree, wants, to, None)
-    }
-
-    /// Like [`Self::send_first`]. With `kernel`, only the dirty pages of tmpfs files are read again during the freeze.
+    /// Sends the blocks that the destination lacks while the processes run. Unreadable files are left for after the freeze.
+    /// With `kernel`, only the dirty pages of tmpfs files are read again during the freeze.
     pub fn send_tracked(
         &mut self,
         tree: &Tree,

@@ -10,7 +10,6 @@ use crate::image::thread::ThreadImage;
 use pmig_wire::cred::Credentials;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileLock;
-use pmig_wire::mm::vma;
 use pmig_wire::mm::GuardRegion;
 use pmig_wire::mm::Memory;
 use pmig_wire::mm::ProtectionKeys;
@@ -194,11 +193,6 @@ impl Image {
             .map_or(self.host_pid(), |one| one.thread.host_tid.get())
     }
 
-    /// Returns whether all of these [`facts`] bits are set.
-    pub fn has_fact(&self, fact: u64) -> bool {
-        self.process.facts.get() & fact == fact
-    }
-
     /// Returns whether the process has memory and files; kernel threads and exiting processes have none.
     pub fn is_alive(&self) -> bool {
         self.process.facts.get() & (facts::KERNEL_THREAD | facts::EXITING) == 0
@@ -232,15 +226,5 @@ impl Image {
     /// Returns the address range of a mapping.
     pub fn range(vma: &Vma) -> Range<u64> {
         vma.start.get()..vma.end.get()
-    }
-
-    /// Returns the total size of the mappings whose contents migrate, an upper bound of the resident size.
-    pub fn movable_bytes(&self) -> u64 {
-        let moves = |flags: u64| flags & (vma::SPECIAL | vma::DEVICE) == 0;
-        self.vmas
-            .iter()
-            .filter(|vma| moves(vma.flags.get()))
-            .map(|vma| vma.end.get().saturating_sub(vma.start.get()))
-            .fold(0, u64::saturating_add)
     }
 }

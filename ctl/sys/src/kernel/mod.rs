@@ -216,6 +216,19 @@ pub struct ModuleInfo {
 }
 
 impl ModuleInfo {
+    /// Returns whether pmigctl can use the module. That of the previous release stays loaded during an upgrade while it has a
+    /// session, so it must do. Earlier ones have the same ABI version, which checkpoints store, but lack requests and records.
+    pub fn is_usable(&self) -> bool {
+        const OLDEST: [u32; 2] = [0, 17];
+        let numbers = self
+            .version
+            .split('.')
+            .map_while(|part| part.parse::<u32>().ok());
+        // Kbuild names no version when it is run by hand.
+        let is_recent = self.version == "unknown" || numbers.take(2).ge(OLDEST);
+        self.abi == pmig_wire::ABI_VERSION && is_recent
+    }
+
     /// Returns whether the module has probed the restart block of `kind`.
     pub fn has_harvested(&self, kind: RestartKind) -> bool {
         1u32.checked_shl(kind as u32)
@@ -268,13 +281,13 @@ pub enum KernelError {
     /// The module is not loaded.
     #[error("the kernel module pmig is not loaded")]
     NotLoaded,
-    /// The module has another ABI version.
-    #[error("the kernel module has ABI version {module}, but pmigctl has version {tool}")]
+    /// The module is not one that this pmigctl [can use](ModuleInfo::is_usable).
+    #[error("pmigctl cannot use the loaded kernel module, version {version} with ABI {abi}: stop the agent, and run `rmmod pmig; modprobe pmig`")]
     Version {
-        /// The module's ABI version.
-        module: u32,
-        /// pmigctl's ABI version.
-        tool: u32,
+        /// The module's version.
+        version: String,
+        /// Its ABI version.
+        abi: u32,
     },
     /// The module refused the request.
     #[error("{}", describe_refusal(*.command, *.errno, .message))]
@@ -384,4 +397,36 @@ pub struct Recall<'a> {
     pub deputy: [BorrowedFd<'a>; 2],
     /// The argument vector of both.
     pub arguments: &'a [u8],
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_modules_since_the_previous_release_are_used() {
+        let is_usable = |version: &str, abi| {
+            let (version, release) = (version.to_owned(), String::new());
+            ModuleInfo {
+                abi,
+                version,
+                release,
+                harvested: 0,
+            }
+            .is_usable()
+        };
+        for version in [
+            "0.17.0",
+            "0.17.0+900.g0123abcd",
+            env!("CARGO_PKG_VERSION"),
+            "1.0.0",
+            "unknown",
+        ] {
+            assert!(is_usable(version, pmig_wire::ABI_VERSION), "{version}");
+            assert!(!is_usable(version, pmig_wire::ABI_VERSION + 1), "{version}");
+        }
+        for version in ["0.16.0+900.g0123abcd", "0.4.0", ""] {
+            assert!(!is_usable(version, pmig_wire::ABI_VERSION), "{version}");
+        }
+    }
 }

@@ -31,7 +31,6 @@ use pmig_wire::pages::tracker::NO_DEVICE;
 use pmig_wire::pages::PageRange;
 use pmig_wire::record::Reader;
 use pmig_wire::thread::RestartKind;
-use pmig_wire::ABI_VERSION;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -99,21 +98,19 @@ impl fmt::Debug for NetlinkKernel {
 }
 
 impl NetlinkKernel {
-    /// Connects, and checks that the module is loaded and has this ABI version.
+    /// Connects, and checks that the module is loaded and [usable](ModuleInfo::is_usable).
     pub fn connect() -> Result<Self, KernelError> {
         let mut kernel = Self::connect_any_version()?;
         let greeting = kernel.hello()?;
-        let module = kernel.greeting.insert(greeting).abi;
-        if module != ABI_VERSION {
-            return Err(KernelError::Version {
-                module,
-                tool: ABI_VERSION,
-            });
+        if !greeting.is_usable() {
+            let ModuleInfo { version, abi, .. } = greeting;
+            return Err(KernelError::Version { version, abi });
         }
+        kernel.greeting = Some(greeting);
         Ok(kernel)
     }
 
-    /// Connects without checking the ABI version, so that any module can be queried for it.
+    /// Connects without checking the version, so that any module can be queried for it.
     pub fn connect_any_version() -> Result<Self, KernelError> {
         let socket = connect()?;
         socket.enable_ext_ack(true)?;

@@ -197,7 +197,7 @@ impl HostDestination {
     pub(super) fn begin_staging(&mut self) -> Result<(), Failure> {
         self.reservation.confirm()?;
         let vessels = match self.can_stage().then(|| self.staging_vessels()).transpose() {
-            Ok(vessels) => vessels.flatten(),
+            Ok(vessels) => vessels,
             Err(error) => {
                 self.fail_precopy(format!("cannot stage memory: {}", error.message));
                 None
@@ -210,21 +210,14 @@ impl HostDestination {
         Ok(())
     }
 
-    fn staging_vessels(&self) -> Result<Option<StagingVessels>, Failure> {
+    fn staging_vessels(&self) -> Result<StagingVessels, Failure> {
         let mut kernel = self.machine.open_outside()?;
-        // An older module, which stays loaded after an upgrade, knows neither this command nor `GiveMm`.
-        match kernel.track_shmem() {
-            Err(error) if error.errno() == Some(libc::EOPNOTSUPP) => return Ok(None),
-            result => drop(result?),
-        }
         let session = kernel.session_new(Role::Destination.into(), self.migration)?;
         let cgroup = self
             .final_cgroup()
             .map_err(failure(FailureCode::SystemError))?;
         let vessels = StagingVessels::new(&self.tree, cgroup, kernel, session);
-        vessels
-            .map(Some)
-            .map_err(failure(FailureCode::RestoreFailed))
+        vessels.map_err(failure(FailureCode::RestoreFailed))
     }
 
     /// Carries out the orders up to the next [`Order::End`].

@@ -30,7 +30,7 @@ use zerocopy::FromZeros;
 /// temporary files. Returns the paths of both, including those that are open and so need no follower.
 pub(crate) fn follow(tree: &mut Tree) -> std::io::Result<BTreeSet<Vec<u8>>> {
     let mut remnants =
-        stale_copies::restore::try_stale_copies_of(tree.first().map_or(0, Image::host_pid))?;
+        stale_copies::restore::stale_copies_of(tree.first().map_or(0, Image::host_pid))?;
     // The roots are recorded anew, and a conflict matters only while its tree is copied.
     remnants.retain(|one| match one.size {
         REMNANT_ROOT => false,

@@ -29,7 +29,7 @@ fn record_path(pid: u32) -> io::Result<Option<PathBuf>> {
 }
 
 /// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
-pub(crate) fn try_stale_copies_of(pid: u32) -> io::Result<Vec<StaleCopy>> {
+pub(crate) fn stale_copies_of(pid: u32) -> io::Result<Vec<StaleCopy>> {
     let Some(record) = record_path(pid)? else {
         return Ok(Vec::new());
     };
@@ -41,11 +41,6 @@ pub(crate) fn try_stale_copies_of(pid: u32) -> io::Result<Vec<StaleCopy>> {
         }
         copies => copies,
     }
-}
-
-/// Returns the stale copies of the tree of the process with this host PID; none on any error.
-pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
-    try_stale_copies_of(pid).unwrap_or_default()
 }
 
 /// Records the stale copies of a process that is about to run here.

@@ -4,7 +4,7 @@
 use crate::files::manifest::is_elsewhere;
 use crate::files::manifest::is_on_tmpfs;
 use crate::files::manifest::PROTECTED;
-use crate::files::stale_copies::restore::try_stale_copies_of;
+use crate::files::stale_copies::restore::stale_copies_of;
 use crate::files::temporary_directories;
 use crate::files::trees::walk::walk_with_reserved;
 use crate::files::trees::walk::Entry;
@@ -134,7 +134,7 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &SurveyOptions) -> V
             }
         }
     }
-    let earlier = try_stale_copies_of(tree.first().map_or(0, Image::host_pid));
+    let earlier = stale_copies_of(tree.first().map_or(0, Image::host_pid));
     if let Err(error) = &earlier {
         let text = format!("a directory of an earlier migration ({error})");
         selection

@@ -65,12 +65,6 @@ impl MissingRanges {
         parts.collect()
     }
 
-    /// Returns the piece that contains `address`, clipped to `address..end`.
-    pub fn at(&self, address: u64, end: u64) -> Option<(u64, MissingRange)> {
-        let found = self.within(&(address..end)).into_iter().next();
-        found.filter(|(start, _)| *start == address)
-    }
-
     /// Returns up to `limit` bytes of the first piece at or after `address` for which `is_wanted` holds.
     pub fn next(
         &self,
@@ -177,7 +171,7 @@ mod tests {
                 prop_assert_eq!(&pages(&pieces), &single);
                 prop_assert_eq!(pieces.bytes() as usize, single.len());
                 for page in 0..100 {
-                    let found = pieces.at(page, page + 1).map(|(_, piece)| piece.from);
+                    let found = pieces.within(&(page..page + 1)).first().map(|(_, piece)| piece.from);
                     prop_assert_eq!(found, single.get(&page).copied());
                     let next = pieces.next(page, 5, |_| true).map(|(start, _)| start);
                     prop_assert_eq!(next, single.range(page..).next().map(|(page, _)| *page));

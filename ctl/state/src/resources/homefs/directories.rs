@@ -5,7 +5,7 @@
 use crate::error::io;
 use crate::error::CaptureError;
 use crate::files::manifest;
-use crate::files::stale_copies::restore::try_stale_copies_of;
+use crate::files::stale_copies::restore::stale_copies_of;
 use crate::files::trees::select as trees;
 use crate::files::trees::select::Origin;
 use crate::image::file::OpenFile;
@@ -76,7 +76,7 @@ pub(super) fn select(
 fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, CaptureError> {
     let candidates = candidates(tree, expected);
     let first = tree.first().map_or(0, Image::host_pid);
-    let stale = || try_stale_copies_of(first).map_err(io("read the record of stale copies"));
+    let stale = || stale_copies_of(first).map_err(io("read the record of stale copies"));
     if candidates.is_empty() || !stale()?.is_empty() || program::open().is_err() {
         return Ok(Vec::new());
     }

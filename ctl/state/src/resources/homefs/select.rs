@@ -4,7 +4,7 @@
 use crate::error::io;
 use crate::error::CaptureError;
 use crate::files::manifest;
-use crate::files::stale_copies::restore::try_stale_copies_of;
+use crate::files::stale_copies::restore::stale_copies_of;
 use crate::files::trees::select::working_directories;
 use crate::image::file::OpenFile;
 use crate::image::homefs::is_system;
@@ -155,7 +155,7 @@ fn has_hosts_ipc(tree: &Tree) -> bool {
 /// Returns whether files follow the processes since they have emigrated. Those on the earlier hosts are stale.
 fn has_copies(tree: &Tree) -> Result<bool, CaptureError> {
     let first = tree.first().map_or(0, Image::host_pid);
-    let all = try_stale_copies_of(first).map_err(io("read the record of stale copies"))?;
+    let all = stale_copies_of(first).map_err(io("read the record of stale copies"))?;
     Ok(all.iter().any(|one| !is_system(&one.path)))
 }
 

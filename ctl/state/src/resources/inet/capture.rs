@@ -111,7 +111,7 @@ pub(crate) fn translate(tree: &mut Tree) -> Result<(), CaptureError> {
     let ends = &mut tree.inet_sockets;
     let found = setns::outside(|| {
         for end in ends.iter_mut().filter(|end| end.connection.is_some()) {
-            let own = NatMapping::try_of(end.own(), end.peer())?;
+            let own = NatMapping::of(end.own(), end.peer())?;
             end.translation = own.map(|own| {
                 let (family, address) = to_wire(own.outside.ip());
                 inet::Translation {
@@ -349,7 +349,7 @@ fn with_closed_peer(tree: &Tree, mut ends: Vec<&InetSocketImage>) -> HashSet<u32
         let open: HashSet<_> = open.map(|one| (one.end, one.peer)).collect();
         let mut closed = HashSet::new();
         for end in &ends {
-            if !open.contains(&conntrack::try_opposite(end.own(), end.peer())?) {
+            if !open.contains(&conntrack::opposite(end.own(), end.peer())?) {
                 closed.insert(end.id());
             }
         }

@@ -125,28 +125,18 @@ fn other_tuple(own: Tuple, reply: &[u8]) -> Option<(Tuple, bool)> {
 
 /// Returns the local and remote address of the socket at the other end of a connection, applying NAT in the calling
 /// thread's network namespace.
-pub(crate) fn try_opposite(own: SocketAddr, peer: SocketAddr) -> io::Result<Tuple> {
+pub(crate) fn opposite(own: SocketAddr, peer: SocketAddr) -> io::Result<Tuple> {
     let way = (plain(own), plain(peer));
     let known = lookup(way)?.and_then(|reply| other_tuple(way, &reply));
     Ok(known.map_or((way.1, way.0), |(other, _)| other))
 }
 
-/// Returns the addresses of the socket at the other end of a connection; without NAT if conntrack cannot be asked.
-pub fn opposite(own: SocketAddr, peer: SocketAddr) -> (SocketAddr, SocketAddr) {
-    try_opposite(own, peer).unwrap_or((plain(peer), plain(own)))
-}
-
 impl NatMapping {
     /// Looks up the mapping of a connection in the calling thread's network namespace. Returns `None` unless the local
     /// endpoint, and only that, is translated.
-    pub(crate) fn try_of(own: SocketAddr, peer: SocketAddr) -> io::Result<Option<Self>> {
+    pub(crate) fn of(own: SocketAddr, peer: SocketAddr) -> io::Result<Option<Self>> {
         let (own, peer) = (plain(own), plain(peer));
         Ok(lookup((own, peer))?.and_then(|reply| Self::parse(own, peer, &reply)))
-    }
-
-    /// Returns the mapping of a connection's local endpoint, or `None` if there is none or conntrack cannot be asked.
-    pub fn of(own: SocketAddr, peer: SocketAddr) -> Option<Self> {
-        Self::try_of(own, peer).ok()?
     }
 
     fn parse(own: SocketAddr, peer: SocketAddr, reply: &[u8]) -> Option<Self> {

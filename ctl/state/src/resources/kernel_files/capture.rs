@@ -65,8 +65,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             Err(error) => return Err(error),
         }
     }
-    // A half-read file migrates with its unread text instead of being refused. Other files get no text record, which an
-    // earlier release would reject.
+    // A half-read file migrates with its unread text instead of being refused. Other files get no text record.
     let mut texts = std::mem::take(&mut tree.unread_texts);
     for one in &mut all {
         let id = one.file.get();

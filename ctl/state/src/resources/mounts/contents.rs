@@ -64,7 +64,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
     let ids = tree
         .rootless_credentials()
         .map(|own| own.ranges.unwrap_or_default());
-    // An earlier release and `extract` do not know hard links.
+    // `extract` does not know hard links.
     let takes_links = data::root_workload(tree).is_some() && !tree.copied.is_checkpoint;
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {

@@ -108,7 +108,7 @@ fn remove_others(tree: &Tree, path: &[u8]) -> io::Result<()> {
 
 /// Must follow the creation of all files, which would inherit a default ACL.
 pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
-    // Up to release 0.7, a source lists none for a system container.
+    // An old checkpoint lists none for a system container.
     if tree.container.is_some() && tree.system_container().is_none() {
         for path in paths(tree, false) {
             let what = format!(

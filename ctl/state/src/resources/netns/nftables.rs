@@ -61,15 +61,6 @@ const RULES: Kind = Kind {
 const OWNER: u16 = 7;
 const NFT_MSG_NEWSETELEM: u16 = libc::NFT_MSG_NEWSETELEM as u16;
 
-/// The nftables ruleset of a network namespace.
-#[derive(Debug, Default)]
-pub struct NftRuleset {
-    /// Objects that can be restored.
-    pub images: Vec<NetlinkConfigImage>,
-    /// State that cannot be restored: tables owned by a process, anonymous chains and NAT conntrack entries.
-    pub others: Vec<Vec<u8>>,
-}
-
 fn word(payload: &[u8]) -> u32 {
     payload
         .first_chunk()
@@ -235,13 +226,6 @@ pub fn owners() -> io::Result<Vec<u32>> {
     let tables = dump_all(&TABLES)?;
     let owners = tables.iter().filter_map(|one| find(one, OWNER));
     Ok(owners.map(word).collect())
-}
-
-/// Dumps the ruleset of the calling thread's network namespace.
-pub fn all() -> io::Result<NftRuleset> {
-    let mut others = Vec::new();
-    let images = dump_ruleset(|_, objects| others.extend(objects))?;
-    Ok(NftRuleset { images, others })
 }
 
 /// Returns the objects that can be restored, and passes each kind of the others to `unsupported`, with its name.

@@ -11,8 +11,6 @@ use pmig_core::obstacle::source::SELINUX_CONFINED;
 use pmig_host::found::Found;
 use pmig_host::report::Report;
 use pmig_host::view::on_host;
-use pmig_sys::kernel::netlink::NetlinkKernel;
-use pmig_sys::kernel::Kernel;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::selinux;
 use pmig_wire::selinux::subject;
@@ -43,9 +41,7 @@ pub(super) fn on_destination(tree: &Tree, report: &mut Report) {
     let cause = match (contexts.is_empty(), selinux::is_enabled()) {
         (true, false) => return,
         // At its next start it would be confined, and could not use its unlabelled data.
-        (true, true) if data::workload(tree).is_some() => {
-            Some("the source has no SELinux, or a pmig before 0.11.0".into())
-        }
+        (true, true) if data::workload(tree).is_some() => Some("the source has no SELinux".into()),
         (true, true) => return report.add(&SELINUX_UNLABELLED, String::new()),
         (false, false) => Some("only the source uses it".into()),
         (false, true) => report.checked("SELinux", lack(contexts)).flatten(),
@@ -55,25 +51,12 @@ pub(super) fn on_destination(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Returns whether a module of this `version` knows [`pmig_wire::selinux`]'s record.
-fn restores_contexts(version: &str) -> bool {
-    !(1..=10).any(|minor| version.starts_with(&format!("0.{minor}.")))
-}
-
 fn lack<'a>(contexts: impl IntoIterator<Item = &'a str>) -> io::Result<Option<String>> {
     let own = selinux::attribute(SELF, "current")?;
     if type_of(&own) != AGENT {
         return Ok(Some(format!(
             "the destination's agent runs as {} and not as {AGENT}",
             type_of(&own)
-        )));
-    }
-    // An upgrade cannot replace a module that is in use.
-    let module = NetlinkKernel::connect().and_then(|mut kernel| kernel.hello());
-    let module = module.map_err(io::Error::other)?.version;
-    if !restores_contexts(&module) {
-        return Ok(Some(format!(
-            "the destination still has pmig.ko {module} loaded, and needs `rmmod pmig` while its agent is stopped"
         )));
     }
     for context in contexts {
@@ -182,15 +165,6 @@ mod tests {
                 expected
             );
         }
-    }
-
-    #[test]
-    fn a_module_before_0_11_restores_no_context() {
-        let versions = ["0.4.0", "0.10.0+900.g0123abcd", "0.11.0", "0.20.0", "1.2.0"];
-        assert_eq!(
-            versions.map(restores_contexts),
-            [false, false, true, true, true]
-        );
     }
 
     #[test]

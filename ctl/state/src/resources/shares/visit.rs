@@ -27,8 +27,7 @@ struct Theirs {
 }
 
 impl Theirs {
-    /// Returns the shares that this host has, or may mount on demand. A source before 0.14.0 says nothing of most, and a
-    /// checkpoint of none.
+    /// Returns the shares that this host has, or may mount on demand. A checkpoint says nothing of them.
     fn candidates(&self, own: &[MountInfo]) -> Vec<Share> {
         let may_have = |one: &&NetworkMount| {
             let mut above = own.iter().filter(|own| is_below(&one.point, &own.point));

@@ -101,7 +101,6 @@ fn witness(point: &[u8], directories: &[&[u8]], files: &[&[u8]]) -> io::Result<S
     if share.touch.is_none() && !files.is_empty() {
         return Ok(share);
     }
-    // Release 0.12.0 compares only these.
     let mut paths = vec![point.to_vec()];
     paths.extend(share.touch.as_ref().map(|touch| touch.path.clone()));
     for path in used.iter().take(MAX_USED) {

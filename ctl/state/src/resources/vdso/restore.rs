@@ -57,7 +57,7 @@ pub fn plan(tree: &mut Tree) -> Result<(), Found> {
             image.pid(),
             image.memory.vvar_start.get()..image.memory.vdso_end.get(),
         );
-        // An older module captures no vvar pages.
+        // An old checkpoint has no vvar pages.
         let is_lost = calls(tree, pid, range.clone())
             .any(|offset| old.is_overwritten(offset) || tree.vdso.vvar.is_empty());
         // Even in the same code, a pending call could add this host's clock offset to the source's time.

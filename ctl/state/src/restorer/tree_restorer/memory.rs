@@ -65,12 +65,6 @@ impl TreeRestorer {
         mm::restore::hold_huge_pages(self.node(index)?)
     }
 
-    /// Creates the post-copy userfaultfd of the process at `index`. All pages that are sent before the thaw must
-    /// have arrived.
-    pub fn supply(&self, tree: &Tree, index: usize) -> Result<OwnedFd, VesselError> {
-        self.supply_to(tree, index, |userfaultfd| userfaultfd)
-    }
-
     /// Like [`Self::supply`]. Transparent huge pages stay disabled until `register` returns: before the mappings are
     /// registered, khugepaged would fill the missing pages with zeros.
     pub fn supply_to<T>(

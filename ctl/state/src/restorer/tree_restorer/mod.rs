@@ -142,14 +142,14 @@ fn are_independent(tree: &Tree, needs: &Needs) -> bool {
 }
 
 impl TreeRestorer {
+    #[cfg(test)]
+    pub(crate) fn in_namespace(&self) -> bool {
+        self.own.pid_namespace
+    }
+
     /// Returns the address range that the module unmaps at the thaw.
     pub fn stub(&self) -> Range<u64> {
         self.control.stub()
-    }
-
-    /// Returns whether the processes have their own PID namespace.
-    pub fn in_namespace(&self) -> bool {
-        self.own.pid_namespace
     }
 
     /// Returns notes for the user on what will differ from the source.

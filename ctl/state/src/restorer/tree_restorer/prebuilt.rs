@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
-use crate::files::staging::StagedFiles;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -133,7 +132,6 @@ impl TreeRestorer {
     }
 
     /// Like [`Self::preopen`], on a thread. Until [`Self::end_preopen`], only private memory may be staged.
-    #[doc(hidden)]
     pub fn begin_preopen(&mut self, survey: &Tree) -> Result<(), VesselError> {
         let threads = self.add_openers(survey)?;
         let (helper, survey) = (self.restore_helper.through(0)?, survey.clone());
@@ -147,7 +145,6 @@ impl TreeRestorer {
     }
 
     /// Waits for the thread of [`Self::begin_preopen`], if there is one.
-    #[doc(hidden)]
     pub fn end_preopen(&mut self) -> Result<(), VesselError> {
         if let Some(preopener) = self.prebuilt.preopener.take() {
             self.prebuilt.files = preopener
@@ -156,13 +153,6 @@ impl TreeRestorer {
             self.restore_helper.retain_threads(&HashSet::new())?;
         }
         Ok(())
-    }
-
-    /// Takes both steps of prebuilding at once.
-    #[deprecated(note = "use `preopen` and `prebuild_processes`")]
-    pub fn prebuild(&mut self, survey: &Tree, _: &StagedFiles) -> Result<(), VesselError> {
-        self.preopen(survey)?;
-        self.prebuild_processes(survey)
     }
 
     /// Prebuilds `survey`, after [`Self::preopen`]. After a failure the staged memory may be incomplete, and must be discarded.

@@ -127,13 +127,8 @@ pub fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> 
 }
 
 impl PrecopyProcess {
-    /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]). `others` are the
-    /// other pre-copied processes.
-    pub fn with_tracker(pid: u32, tracker: OwnedFd, others: &[u32]) -> io::Result<Self> {
-        Self::start(pid, tracker, others, true)
-    }
-
-    /// Like [`Self::with_tracker`]. Unless it `splits_all`, a large process keeps the huge pages that it does not write to.
+    /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]). `others` are the other
+    /// pre-copied processes. Unless it `splits_all`, a large process keeps the huge pages that it does not write to.
     pub fn start(pid: u32, tracker: OwnedFd, others: &[u32], splits_all: bool) -> io::Result<Self> {
         Ok(Self {
             pid,
@@ -147,22 +142,6 @@ impl PrecopyProcess {
                     SPLIT_AT_ONCE / others.len().max(1) as u64
                 },
             )?),
-            parent: fork_parent(pid, others),
-            shared: Vec::new(),
-            staged: None,
-            excess: 0,
-            sent: Vec::new(),
-            failure: None,
-        })
-    }
-
-    /// The constructor of release 0.2.0. Tracking with a userfaultfd can make the process's `mremap` fail, so it is
-    /// closed unused: no page is pre-copied, and all are left for the freeze.
-    #[deprecated(since = "0.3.0", note = "pre-copies nothing; use `with_tracker`")]
-    pub fn new(pid: u32, _userfaultfd: Option<OwnedFd>, others: &[u32]) -> io::Result<Self> {
-        Ok(Self {
-            pid,
-            log: None,
             parent: fork_parent(pid, others),
             shared: Vec::new(),
             staged: None,
@@ -295,12 +274,7 @@ impl PrecopyProcess {
     }
 
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
-    #[deprecated(note = "hides errors; use the function `clean_pages`")]
-    pub fn clean_pages(&self, image: &Image) -> Option<CleanPages> {
-        self.find_clean(image, true).ok()?
-    }
-
-    /// Returns them, or `None`. If the log `is_doubtful`, procfs is asked whether it is reliable.
+    /// If the log `is_doubtful`, procfs is asked whether it is reliable.
     fn find_clean(&self, image: &Image, is_doubtful: bool) -> io::Result<Option<CleanPages>> {
         if is_doubtful {
             dirty_tracking::ensure_reliable(self.pid)?;

@@ -7,19 +7,12 @@ use crate::image::tree::Uses;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use pmig_sys::file;
-use pmig_sys::kernel::netlink::Netlink;
-use pmig_sys::kernel::Device;
 use pmig_sys::kernel::Kernel;
-use pmig_sys::kernel::KernelError;
 use pmig_sys::process;
-use pmig_sys::setns;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
-
-const OLD_MODULE: &str =
-    "the loaded pmig module is too old for a lock that only a mapping keeps: reload it";
 
 /// What keeps an open file open in a process.
 #[derive(Clone, Copy, Debug)]
@@ -47,31 +40,10 @@ impl Reference {
         match self {
             Self::Descriptor { tid, fd } => process::copy_descriptor((tid, fd)),
             Self::Mapping { pid, start } => {
-                kernel
-                    .mapped_file(pid, start)
-                    .map_err(|error| match is_unknown_request(&error) {
-                        true => io::Error::other(OLD_MODULE),
-                        false => io::Error::other(error),
-                    })
+                kernel.mapped_file(pid, start).map_err(io::Error::other)
             }
         }
     }
-}
-
-/// Modules up to 0.4.0 take [`Kernel::mapped_file`] for another request that lacks an attribute.
-fn is_unknown_request(error: &KernelError) -> bool {
-    error.errno() == Some(libc::EINVAL)
-}
-
-/// Returns whether the module can give a lock a second owner. An earlier one stays loaded after an upgrade.
-pub fn duplicates_locks() -> io::Result<bool> {
-    // It has either both requests or neither. No mapping starts at this address.
-    let probe = || Netlink.open()?.mapped_file(std::process::id(), 1);
-    setns::outside(|| match probe() {
-        Err(error) if is_unknown_request(&error) => Ok(false),
-        Err(error) if error.errno() != Some(libc::ENOENT) => Err(io::Error::other(error)),
-        _ => Ok(true),
-    })
 }
 
 /// Returns whether only this host's kernel knows the locks of a file, so that one can get a second owner.

@@ -5,7 +5,6 @@ use crate::error::io;
 use crate::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::homefs::locks::file::duplicates_locks;
 use crate::resources::homefs::locks::file::has_local_locks;
 use crate::resources::homefs::locks::file::unlock;
 use crate::resources::homefs::locks::file::Reference;
@@ -70,12 +69,6 @@ impl Loan {
         let tables = tree.processes.iter().flat_map(Image::tables);
         let of_tables =
             tables.flat_map(|table| table.locks.iter().map(move |lock| (table.host_tid, lock)));
-        let has_locks = tree
-            .processes
-            .iter()
-            .flat_map(Image::tables)
-            .any(|table| !table.locks.is_empty());
-        let can_duplicate = has_locks && duplicates_locks().map_err(io("probe the module"))?;
         let (mut files, mut processes, mut remote) =
             (HashSet::new(), HashMap::new(), HashSet::new());
         for (tid, lock) in tree
@@ -99,7 +92,7 @@ impl Loan {
                 // The server takes each kind of lock over by itself.
                 loan.owners
                     .extend(files.insert((of.id(), lock.kind.get())).then_some(owner));
-            } else if has_local_locks(&of.path) && can_duplicate {
+            } else if has_local_locks(&of.path) {
                 let index = *processes
                     .entry((tid, of.file.device.get(), of.file.inode.get()))
                     .or_insert_with(|| {

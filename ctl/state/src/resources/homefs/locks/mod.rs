@@ -9,5 +9,4 @@ pub(super) mod lend;
 pub mod reclaim;
 pub(super) mod shared;
 
-pub use file::duplicates_locks;
 pub(super) use file::Reference;

@@ -147,11 +147,6 @@ pub struct NetnsConfig {
 }
 
 impl NetnsConfig {
-    /// Returns whether both configurations are equal, ignoring the dump order.
-    pub fn is_like(&self, other: &Self) -> bool {
-        self.difference(other).is_none()
-    }
-
     /// Raises the metric of the default routes that the kernel has taken from router advertisements.
     ///
     /// netlink cannot set `RTF_ADDRCONF`. Without it, a route at the kernel's metric makes `ndisc_router_discovery()` drop each

@@ -319,15 +319,6 @@ fn padded<const SIZE: usize>(bytes: &[u8]) -> io::Result<[u8; SIZE]> {
     Ok(all)
 }
 
-/// Describes the devices `there` of the namespace `network`, taking the calling thread's namespace as the host. Returns
-/// `None` if one of them cannot be restored.
-pub fn describe(
-    there: &[Device],
-    network: BorrowedFd<'_>,
-) -> io::Result<Option<Vec<NetworkDevice>>> {
-    Ok(capture(there, network)?.ok())
-}
-
 /// Like [`describe`], with the cause.
 pub(crate) fn capture(
     there: &[Device],
