@@ -183,10 +183,13 @@ def accounts():
     run(0, "systemctl start master")
     until(0, "pgrep -u memcache -x sleep")
     run(1, "install -o memcache -g memcache -m 6755 /dev/null /srv/setuid")
+    run(1, "mkdir -m 2770 /srv/granted && setfacl --modify user:memcache:rx,default:group:memcache:r /srv/granted")
+    granted = run(1, "getfacl /srv/granted")
     code, text = ask("run", 0, "pmigctl migrate master.service node2")
     assert code == 4 and cause in text and "it can switch to a number" in text, text
     align_accounts(text, 1)
     assert run(1, "stat -c '%a %U %G %u' /srv/setuid && rm /srv/setuid") == f"6755 memcache memcache {uids[0]}"
+    assert run(1, "getfacl /srv/granted && rmdir /srv/granted") == granted
     run(0, "pmigctl migrate master.service node2")
     run(1, "pgrep -u memcache -x sleep")
     stop_at_home("master", main_pid(1, "master"))
