@@ -407,3 +407,33 @@ impl Guard for Option<StandbyService> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_comes_without_its_unit_needs_one_here() -> Result<(), Failure> {
+        let service = ServiceImage {
+            name: "pmig-test-without-unit.service".into(),
+            main: 7,
+            is_parted: false,
+            unit: None,
+        };
+        let job = Job {
+            service: Some(&service),
+            workload: None,
+            uid: None,
+            container: None,
+            root: 0,
+            main: 0,
+            directory: None,
+        };
+        let found = Systemd.check(&job, &mut None)?.expect("a risk");
+        assert_eq!(
+            (found.obstacle.code, found.object),
+            ("service-missing", service.name)
+        );
+        Ok(())
+    }
+}

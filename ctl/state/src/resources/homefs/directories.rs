@@ -83,6 +83,15 @@ fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, Ca
     let Some(user) = user_of(tree) else {
         return Ok(Vec::new());
     };
+    set_image(tree, user, &candidates)
+}
+
+/// Serves those of the `candidates` that `user` can use on a FUSE mount.
+fn set_image(
+    tree: &mut Tree,
+    user: FileUser,
+    candidates: &BTreeSet<Vec<u8>>,
+) -> Result<Vec<Found>, CaptureError> {
     let mut image = HomefsImage {
         export: new_export()?,
         home: None,
@@ -92,7 +101,7 @@ fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, Ca
         view: None,
     };
     let mut found = Vec::new();
-    for path in &candidates {
+    for path in candidates {
         if image.place_of(path).is_some() {
             continue;
         }
@@ -197,4 +206,35 @@ fn add(image: &mut HomefsImage, path: &[u8]) -> Result<(), &'static str> {
         return Err("too many directories");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_directory_that_the_user_could_not_open_again_is_a_risk(
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let directory = tempfile::tempdir()?;
+        let candidates = [directory.path().as_os_str().as_bytes().to_vec()].into();
+        for (mode, code) in [(0o755, "tie-files"), (0o700, "directory-not-served")] {
+            fs::set_permissions(&directory, fs::Permissions::from_mode(mode))?;
+            let user = FileUser {
+                uid: 65534,
+                gid: 65534,
+                groups: Vec::new(),
+            };
+            let mut tree = Tree::from(Image::empty(7));
+            let found = set_image(&mut tree, user, &candidates)?;
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|found| found.obstacle.code)),
+                [code]
+            );
+            assert_eq!(tree.homefs.image.is_some(), code == "tie-files");
+        }
+        Ok(())
+    }
 }

@@ -308,3 +308,39 @@ pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(NewClient, Prepare
     };
     Ok((client, namespaces))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::homefs::ServedDirectory;
+    use crate::image::process::Image;
+    use pmig_proto::MigrationId;
+    use pmig_relay::files::FileUser;
+
+    #[test]
+    fn a_directory_that_the_user_may_not_mount_is_a_risk() {
+        let mut tree = Tree::from(Image::empty(7));
+        tree.homefs.image = Some(HomefsImage {
+            export: MigrationId::HIDDEN,
+            home: None,
+            user: FileUser::default(),
+            directories: vec![ServedDirectory {
+                index: 0,
+                path: b"/job".to_vec(),
+                components: vec![[0o40755, 7, 8]],
+            }],
+            has_locked: false,
+            view: None,
+        });
+        let found = decide(&mut tree, false, true);
+        assert_eq!(
+            Vec::from_iter(
+                found
+                    .iter()
+                    .map(|found| (found.obstacle.code, &*found.object))
+            ),
+            [("directory-local", "/job (the user may not mount it here)")]
+        );
+        assert!(tree.homefs.image.is_none());
+    }
+}

@@ -121,3 +121,58 @@ pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
     }
     all
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use crate::image::ties::RelayedFile;
+    use crate::restorer::testing::add_descriptor;
+
+    /// Returns whether a process with this relayed file is told that its new connections would go elsewhere.
+    fn would_lose_its_server(endpoint: Endpoint) -> bool {
+        let (mut tree, mut image) = (Tree::from(Image::empty(7)), TiesImage::default());
+        add_descriptor(&mut tree.processes[0], 3, 1, 0);
+        let spec = ChannelSpec {
+            id: 5,
+            endpoint,
+            is_shared: false,
+        };
+        image.state.channels.push((spec, Default::default()));
+        image.files.push(RelayedFile {
+            file: 1,
+            channel: 5,
+            options: Vec::new(),
+        });
+        let found = of(&tree, &image);
+        found
+            .iter()
+            .any(|found| found.obstacle.code == "new-connections-local")
+    }
+
+    #[test]
+    fn only_a_server_that_not_every_host_has_is_a_risk() {
+        for (peer, is_risk) in [
+            ("/run/mysqld/mysqld.sock", true),
+            ("/var/run/postgresql/.s.PGSQL.5432", true),
+            ("/run/systemd-like/socket", true),
+            ("\0abstract", true),
+            ("", false),
+            ("/run/systemd/journal/stdout", false),
+            ("/var/run/dbus/system_bus_socket", false),
+            ("/var/run/nscd/socket", false),
+            ("/var/lib/sss/pipes/nss", false),
+        ] {
+            let endpoint = Endpoint::Unix {
+                kind: libc::SOCK_STREAM,
+                names: [Vec::new(), peer.into()],
+                peer_ids: [0; 2],
+            };
+            assert_eq!(would_lose_its_server(endpoint), is_risk, "{peer}");
+        }
+        for (ip, is_risk) in [([127, 0, 0, 1], true), ([10, 0, 0, 2], false)] {
+            let ends = [40000, 6379].map(|port| (ip, port).into());
+            assert_eq!(would_lose_its_server(Endpoint::Tcp(ends)), is_risk);
+        }
+    }
+}
