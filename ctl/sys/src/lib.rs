@@ -6,6 +6,7 @@
 
 // Each paragraph is a floor, which imports only from those before it.
 pub mod atomic_file;
+pub mod deadline;
 pub mod file;
 pub mod file_changes;
 pub mod id_map;

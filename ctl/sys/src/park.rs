@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Keeps a process from running the program that it is about to execute.
 
+use crate::deadline::Deadline;
 use nix::sys::ptrace;
 use nix::sys::ptrace::Options;
 use nix::sys::signal::kill;
@@ -11,9 +12,7 @@ use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 use std::io;
 use std::marker::PhantomData;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// `1: push $__NR_pause; pop %rax; syscall; jmp 1b`
 const PAUSE_LOOP: [u8; 8] = [0x6a, libc::SYS_pause as u8, 0x58, 0x0f, 0x05, 0xeb, 0xf9, 0];
@@ -43,16 +42,14 @@ impl ExecTrap {
     pub fn park(mut self, timeout: Duration) -> io::Result<()> {
         let (pid, end) = (
             self.pid.ok_or(io::ErrorKind::NotFound)?,
-            Instant::now() + timeout,
+            Deadline::after(timeout),
         );
         loop {
             match waitpid(pid, Some(WaitPidFlag::__WALL | WaitPidFlag::WNOHANG))? {
                 WaitStatus::PtraceEvent(_, _, libc::PTRACE_EVENT_EXEC) => break,
                 WaitStatus::PtraceEvent(..) => ptrace::cont(pid, None)?,
                 WaitStatus::Stopped(_, signal) => ptrace::cont(pid, signal)?,
-                WaitStatus::StillAlive if Instant::now() < end => {
-                    thread::sleep(Duration::from_millis(2))
-                }
+                WaitStatus::StillAlive if end.pause(Duration::from_millis(2)) => {}
                 WaitStatus::StillAlive => return Err(io::ErrorKind::TimedOut.into()),
                 _ => {
                     self.pid = None;
@@ -93,6 +90,7 @@ mod tests {
     use std::io::Write;
     use std::process::Command;
     use std::process::Stdio;
+    use std::thread;
 
     #[test]
     fn a_parked_program_does_not_run() -> io::Result<()> {

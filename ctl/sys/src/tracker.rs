@@ -3,6 +3,7 @@
 //! restores the transparent huge pages that [`Tracker::split`] has split.
 
 use crate::check_errno;
+use crate::deadline::Deadline;
 use libc::MADV_COLLAPSE;
 use pmig_wire::mm::Vma;
 use pmig_wire::pages::shmem;
@@ -18,9 +19,7 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 use zerocopy::FromBytes;
 use zerocopy::FromZeros;
 
@@ -55,14 +54,12 @@ impl Tracker {
 
     /// Reads and empties the log, once all invalidations in it have ended.
     pub fn take(&self) -> io::Result<Invalidations> {
-        let deadline = Instant::now() + TAKE_TIMEOUT;
+        let deadline = Deadline::after(TAKE_TIMEOUT);
         loop {
             match self.read_log(tracker::TAKE_LOG) {
                 Err(error)
-                    if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline =>
-                {
-                    thread::sleep(Duration::from_micros(20));
-                }
+                    if error.kind() == io::ErrorKind::WouldBlock
+                        && deadline.pause(Duration::from_micros(20)) => {}
                 result => return result,
             }
         }

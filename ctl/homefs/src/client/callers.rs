@@ -4,13 +4,13 @@
 use crate::credentials;
 use crate::credentials::Credentials;
 use pmig_relay::files::FileUser;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use std::io;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long a task that has sent a FUSE request may take to wait for it.
 const SLEEP_LIMIT: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ impl Caller {
 
 /// Returns the system call of a task that has sent a request, and its first two arguments. `None` means that it is in none.
 pub(super) fn system_call(tid: u32) -> io::Result<Option<(i64, [u64; 2])>> {
-    let deadline = Instant::now() + SLEEP_LIMIT;
+    let deadline = Deadline::after(SLEEP_LIMIT);
     // procfs has the call only once the task sleeps, which it is about to.
     credentials::as_root(|| loop {
         if let Some(call) = tasks::try_syscall(tid)? {
@@ -97,9 +97,8 @@ pub(super) fn system_call(tid: u32) -> io::Result<Option<(i64, [u64; 2])>> {
         if text.is_none_or(|text| text.starts_with('-')) {
             return Ok(None);
         }
-        if Instant::now() >= deadline {
+        if !deadline.pause(Duration::from_micros(200)) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        std::thread::sleep(Duration::from_micros(200));
     })
 }

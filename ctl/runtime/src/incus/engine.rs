@@ -25,14 +25,13 @@ use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
 use pmig_host::view;
 use pmig_sys::command;
+use pmig_sys::deadline::Deadline;
 use serde_json::Map;
 use serde_json::Value;
 
 use std::io;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// Incus writes this file from its database.
 const BACKUP: &str = "backup.yaml";
@@ -46,16 +45,15 @@ pub(crate) struct Incus;
 /// Gets an instance, after waiting for a stop that is under way. Incus cleans up in the background after the exit of the init,
 /// and reports "Running" meanwhile (`statusCode()`, driver_lxc.go).
 fn once_stopped(id: &str) -> io::Result<Option<Value>> {
-    let (instance, end) = (Instance::of(id)?, Instant::now() + CLEANUP);
+    let (instance, end) = (Instance::of(id)?, Deadline::after(CLEANUP));
     loop {
         let own = instance.get()?;
         if own.as_ref().is_none_or(|own| own["status"] == "Stopped")
             || monitor::runs_anew(Path::new(id), &[])?
-            || Instant::now() > end
+            || !end.pause(RETRY)
         {
             return Ok(own);
         }
-        thread::sleep(RETRY);
     }
 }
 
@@ -240,18 +238,14 @@ impl Engine for Incus {
         if is_kept && monitor::runs_anew(Path::new(id), owned)? {
             return Ok(());
         }
-        let (instance, end) = (Instance::of(id)?, Instant::now() + command::LONG);
+        let (instance, end) = (Instance::of(id)?, Deadline::after(command::LONG));
         loop {
             match remove_step(instance, is_kept) {
                 Ok(true) => return Ok(()),
-                Err(error)
-                    if error.kind() == io::ErrorKind::AlreadyExists || Instant::now() > end =>
-                {
-                    return Err(error)
-                }
-                Ok(false) if Instant::now() > end => return Err(io::ErrorKind::TimedOut.into()),
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(error),
                 // Incus refuses both while it cleans up after the container's exit, and it may be restarting.
-                _ => thread::sleep(RETRY),
+                _ if end.pause(RETRY) => {}
+                result => return result.and(Err(io::ErrorKind::TimedOut.into())),
             }
         }
     }

@@ -2,6 +2,7 @@
 //! Finds where the host has the root of a mount.
 
 use pmig_host::paths::is_below;
+use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 
 /// Returns the path under which the root of mount `one` is visible among the mounts `own`.
@@ -21,8 +22,7 @@ pub(crate) fn host_path(one: &MountInfo, own: &[MountInfo]) -> Option<Vec<u8>> {
         };
         let path = joined(&host.point, rest);
         // No other mount may cover that path.
-        let around = own.iter().filter(|other| is_below(&path, &other.point));
-        let nearest = around.max_by_key(|other| other.point.len())?;
+        let nearest = mountinfo::holder(own, &path)?;
         (nearest.id == host.id).then_some(path)
     })
 }

@@ -5,13 +5,13 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use pmig_host::error::VesselError;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::tasks;
 use std::io;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long a number without a task, a process group or a session may take to be freed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ fn has_members(number: u32) -> io::Result<bool> {
 pub(crate) fn first_taken(
     numbers: impl IntoIterator<Item = u32>,
 ) -> Result<Option<u32>, VesselError> {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let deadline = Deadline::after(RELEASE_TIMEOUT);
     for number in numbers {
         while is_allocated(number) {
             if in_use(number)
@@ -58,7 +58,7 @@ pub(crate) fn first_taken(
 /// its pidfd and its parent (`release_task()`, kernel/exit.c).
 pub(crate) fn wait_until_free(
     tids: impl IntoIterator<Item = u32>,
-    deadline: Instant,
+    deadline: Deadline,
 ) -> Result<(), VesselError> {
     for tid in tids {
         while is_allocated(tid) {
@@ -73,12 +73,11 @@ fn is_allocated(number: u32) -> bool {
     in_use(number) || process::is_pid_allocated(number)
 }
 
-fn pause(tid: u32, deadline: Instant) -> Result<(), VesselError> {
-    if Instant::now() >= deadline {
+fn pause(tid: u32, deadline: Deadline) -> Result<(), VesselError> {
+    if !deadline.pause(Duration::from_micros(100)) {
         let what = format!("wait until TID {tid} is free");
         return Err(VesselError::agent(what)(io::ErrorKind::TimedOut.into()));
     }
-    std::thread::sleep(Duration::from_micros(100));
     Ok(())
 }
 
@@ -102,7 +101,7 @@ mod tests {
         let mut member = spawn(group as i32).expect("a member");
         leader.wait().expect("reaped");
         assert_eq!(first_taken([group]).expect("an answer"), Some(group));
-        assert!(wait_until_free([group], Instant::now()).is_err());
+        assert!(wait_until_free([group], Deadline::after(Duration::ZERO)).is_err());
         member.wait().expect("reaped");
         assert_eq!(first_taken([group]).expect("an answer"), None);
     }

@@ -16,6 +16,7 @@ use crate::vessels::syscall_list::List;
 use crate::vessels::tids::wait_until_free;
 use linux_raw_sys::general;
 use pmig_host::error::VesselError;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
@@ -31,7 +32,6 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The resource number of the open file limit.
 const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
@@ -239,7 +239,7 @@ impl Vessel {
             self.control.end(thread.slot, self.pidfd(), self.timeout)?;
         }
         let ended = ending.map(|(_, thread)| thread.host_tid);
-        wait_until_free(ended, Instant::now() + self.timeout)?;
+        wait_until_free(ended, Deadline::after(self.timeout))?;
         self.threads.retain(|tid, _| stays(tid));
         Ok(())
     }
@@ -460,7 +460,7 @@ impl Vessel {
         self.call("reap a process", libc::SYS_wait4, arguments)?;
         // Its PID may live on as a PGID or SID.
         let others = child.host_tids().filter(|tid| *tid != child.pid);
-        wait_until_free(others, Instant::now() + self.timeout)
+        wait_until_free(others, Deadline::after(self.timeout))
     }
 
     /// Returns the TIDs of all its threads on this host.

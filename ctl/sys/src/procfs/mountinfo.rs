@@ -120,6 +120,17 @@ pub fn of(tid: &str) -> io::Result<Vec<MountInfo>> {
     Ok(visible(all))
 }
 
+/// Returns the mount among `mounts` that has `path`, or would have it. Of several at one point, the last is on top.
+pub fn holder<'a>(
+    mounts: impl IntoIterator<Item = &'a MountInfo>,
+    path: &[u8],
+) -> Option<&'a MountInfo> {
+    let above = mounts
+        .into_iter()
+        .filter(|mount| is_below(path, &mount.point));
+    above.max_by_key(|mount| mount.point.len())
+}
+
 /// Returns each value of the file system's option `name`, still escaped.
 pub fn values<'a>(mount: &'a MountInfo, name: &'a str) -> impl Iterator<Item = &'a str> {
     let options = mount.file_system_options.iter();

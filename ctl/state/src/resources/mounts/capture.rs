@@ -343,10 +343,8 @@ fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[M
     // A layer in a private mount has a path that means something else on the host.
     let is_private = |layer: &String| {
         let layer = names::unescape(layer);
-        let around = theirs
-            .iter()
-            .filter(|other| other.id != info.id && is_below(&layer, &other.point));
-        let nearest = around.max_by_key(|other| other.point.len());
+        let others = theirs.iter().filter(|other| other.id != info.id);
+        let nearest = mountinfo::holder(others, &layer);
         one.path != b"/"
             && nearest.is_some_and(|near| host_path(near, own).as_ref() != Some(&near.point))
     };

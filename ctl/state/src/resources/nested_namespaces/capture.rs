@@ -242,8 +242,7 @@ fn other_names(
 
 /// Translates `path` from the mounts `theirs` to the mounts `own`.
 fn translate_path(path: &[u8], theirs: &[MountInfo], own: &[MountInfo]) -> Option<Vec<u8>> {
-    let around = theirs.iter().filter(|one| is_below(path, &one.point));
-    let nearest = around.max_by_key(|one| one.point.len())?;
+    let nearest = mountinfo::holder(theirs, path)?;
     let rest = path.strip_prefix(nearest.point.as_slice())?;
     let [root, rest] =
         [nearest.root.as_slice(), rest].map(|part| part.strip_prefix(b"/").unwrap_or(part));

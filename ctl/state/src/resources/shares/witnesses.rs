@@ -136,13 +136,7 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
     let directories: Vec<&[u8]> = (working_directories(tree).into_iter())
         .chain(of_data.map(|path| path.as_os_str().as_bytes()))
         .collect();
-    // The last of the longest is on top.
-    let holder = |path: &[u8]| {
-        mounts
-            .iter()
-            .filter(|mount| is_below(path, &mount.point))
-            .max_by_key(|mount| mount.point.len())
-    };
+    let holder = |path: &[u8]| mountinfo::holder(mounts.iter(), path);
     let visited = tree.homefs.view().map_or(&[][..], |view| &view.network);
     let is_read_only = |point: &[u8]| holder(point).is_some_and(table::is_read_only);
     let is_used = |point: &[u8]| tree.files.iter().any(|of| is_below(&of.path, point));

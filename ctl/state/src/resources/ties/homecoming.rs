@@ -29,6 +29,7 @@ use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::stream::Backlog;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::file;
 use pmig_sys::gone::is_shortage;
 use pmig_sys::job;
@@ -52,7 +53,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long the deputy may be idle before it answers, and how long a terminal or socket to take the last output.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -273,7 +273,7 @@ fn flush(
         io::Result::Ok((state.map_err(io::Error::other)?, files))
     };
     let (mut state, mut files) = ask(backlog)?;
-    let (deadline, mut enlarged) = (Instant::now() + FLUSH_LIMIT, Vec::new());
+    let (deadline, mut enlarged) = (Deadline::after(FLUSH_LIMIT), Vec::new());
     for (spec, file) in state.setup.channels.iter().zip(&files) {
         if let Some(bytes) = state.unwritten(spec).filter(|_| spec.endpoint.is_socket()) {
             enlarged.push(SendBuffer::enlarge(file.try_clone()?, bytes)?);
@@ -284,10 +284,9 @@ fn flush(
         all.any(|spec| state.unwritten(spec).is_some())
     };
     while waits(&state) {
-        if Instant::now() >= deadline {
+        if !deadline.pause(Duration::from_millis(1)) {
             return because("a terminal or socket did not take its output");
         }
-        std::thread::sleep(Duration::from_millis(1));
         (state, files) = ask(&Backlog::default())?;
     }
     Ok((state, files))

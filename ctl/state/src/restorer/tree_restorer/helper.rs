@@ -27,12 +27,12 @@ use crate::vessels::tids::first_taken;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_runtime::systemd::scope::is_for_arrival;
+use pmig_sys::deadline::Deadline;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Instant;
 
 /// Minimum number of attempts to place the stub.
 const ATTEMPTS: usize = 16;
@@ -81,11 +81,10 @@ impl TreeRestorer {
     /// Returns an ID of the tree that is in use on this host. Waits for tasks that are about to exit, such as earlier
     /// vessels.
     pub(super) fn taken(tree: &Tree) -> Result<Option<u32>, VesselError> {
-        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let deadline = Deadline::after(EXIT_TIMEOUT);
         let numbers = plan::numbers(tree);
         for number in &numbers {
-            while threads::restore::is_ending(*number) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
+            while threads::restore::is_ending(*number) && deadline.pause(Duration::from_millis(1)) {
             }
         }
         first_taken(numbers)

@@ -50,6 +50,7 @@ use crate::vessels::tids::wait_until_free;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::process;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
@@ -63,7 +64,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Instant;
 
 /// A process that is not yet registered with the module.
 #[derive(Debug, Clone, Copy)]
@@ -450,12 +450,10 @@ impl TreeRestorer {
             .filter(is_own)
             .inspect(|helper| helper.kill());
         self.store.created.remove();
-        let deadline = Instant::now() + EXIT_TIMEOUT;
-        let wait = |vessel: &Vessel| {
-            let left = deadline.saturating_duration_since(Instant::now());
-            process::pidfd_wait(vessel.pidfd(), left);
-        };
-        all().for_each(wait);
+        let deadline = Deadline::after(EXIT_TIMEOUT);
+        for vessel in all() {
+            process::pidfd_wait(vessel.pidfd(), deadline.left());
+        }
         let tids: Vec<u32> = all().flat_map(Vessel::host_tids).collect();
         self.release_spawner(abi::DISCARD);
         // A retry needs the same PIDs, which are free only once the processes are reaped.

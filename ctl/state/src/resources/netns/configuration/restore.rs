@@ -22,14 +22,13 @@ use libc::RTA_OIF;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use pmig_host::addresses::parse_address;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::Rtnetlink;
 use std::io;
 use std::net::IpAddr;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The ID of a route's nexthop object.
 const RTA_NH_ID: u16 = 30;
@@ -156,7 +155,7 @@ fn make_all(
     look: impl Fn() -> io::Result<(Vec<NetlinkConfigImage>, bool)>,
 ) -> io::Result<()> {
     let kernel = Rtnetlink::connect(NlFamily::Route)?;
-    let end = Instant::now() + READY_TIMEOUT;
+    let end = Deadline::after(READY_TIMEOUT);
     let has_nexthops = wanted.iter().any(|one| one.message == RTM_NEWNEXTHOP);
     loop {
         let (here, is_tentative) = look()?;
@@ -174,7 +173,7 @@ fn make_all(
         let errors =
             others.filter_map(|object| Some((object, make(object, has_nexthops, &kernel).err()?)));
         let errors: Vec<_> = errors.collect();
-        if Instant::now() > end {
+        if !end.pause(Duration::from_millis(2)) {
             // Later objects may depend on the first.
             return Err(io::Error::other(match (errors.first(), missing.first()) {
                 (Some((object, error)), _) => format!("cannot create {}: {error}", name_of(object)),
@@ -182,7 +181,6 @@ fn make_all(
                 (None, None) => "an address did not become usable in time".to_owned(),
             }));
         }
-        thread::sleep(Duration::from_millis(2));
     }
 }
 

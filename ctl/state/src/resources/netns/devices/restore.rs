@@ -16,6 +16,7 @@ use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use pmig_host::bridges;
 use pmig_host::view;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::setns;
 use pmig_sys::tun;
@@ -28,9 +29,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// `VETH_INFO_PEER` of include/uapi/linux/veth.h.
 const VETH_INFO_PEER: u16 = 1;
@@ -274,14 +273,13 @@ pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
         return Ok(());
     }
     link_up(index)?;
-    let end = Instant::now() + UP_TIMEOUT;
+    let end = Deadline::after(UP_TIMEOUT);
     let runs = |other: &Device| other.index == index && other.flags & libc::IFF_RUNNING as u32 != 0;
     while !all()?.iter().any(runs) {
-        if Instant::now() > end {
+        if !end.pause(Duration::from_millis(2)) {
             let name = String::from_utf8_lossy(device_name(&one.name)).into_owned();
             return Err(io::Error::other(format!("{name} did not come up in time")));
         }
-        thread::sleep(Duration::from_millis(2));
     }
     Ok(())
 }

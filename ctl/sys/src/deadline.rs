@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Waits with a time limit for a condition that no file descriptor announces.
+#![forbid(unsafe_code)]
+
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// The end of a wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Deadline(Instant);
+
+impl Deadline {
+    /// Returns the one that is `limit` from now.
+    pub fn after(limit: Duration) -> Self {
+        Self(Instant::now() + limit)
+    }
+
+    /// Returns the time until then, or zero.
+    pub fn left(self) -> Duration {
+        self.0.saturating_duration_since(Instant::now())
+    }
+
+    /// Sleeps for `interval` before the next attempt. Once the deadline has passed, it returns `false` at once.
+    #[must_use]
+    pub fn pause(self, interval: Duration) -> bool {
+        let has_time = !self.left().is_zero();
+        if has_time {
+            thread::sleep(interval);
+        }
+        has_time
+    }
+}
+
+#[test]
+fn pauses_end_at_the_deadline() {
+    let deadline = Deadline::after(Duration::from_millis(2));
+    while deadline.pause(Duration::from_millis(1)) {}
+    assert_eq!(deadline.left(), Duration::ZERO);
+    assert!(!deadline.pause(Duration::MAX));
+    assert!(Deadline::after(Duration::from_secs(600)).pause(Duration::ZERO));
+}
