@@ -12,10 +12,12 @@ use crate::image::file::OpenFile;
 use crate::image::fsnotify::DELETED;
 use crate::image::limits::MAX_WATCHES;
 use crate::image::tree::Tree;
+use crate::resources::fsnotify::walk::is_overlay;
 use crate::resources::fsnotify::walk::Walk;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::file_changes::fanotify_handle;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::sync::lock;
@@ -140,6 +142,27 @@ impl Target {
             handle,
         })
     }
+
+    /// Returns the file type, if `path` is this inode.
+    ///
+    /// Over several file systems and without `xino`, as in a visitor's /usr, overlayfs gives a file the device of its layer,
+    /// and numbers the directories on its own (Documentation/filesystems/overlayfs.rst). Only the handle tells those apart.
+    fn kind_at(&self, path: &[u8]) -> Option<u32> {
+        let status = status(path).filter(|status| status.inode == self.inode)?;
+        let is_same = match &self.handle {
+            Some((_, handle)) if is_overlay(path_of(path)) => {
+                let how = libc::O_PATH | libc::O_NOFOLLOW;
+                let file = File::options()
+                    .read(true)
+                    .custom_flags(how)
+                    .open(path_of(path))
+                    .ok()?;
+                fanotify_handle(file.as_fd()).ok()?.ends_with(handle)
+            }
+            _ => status.device == self.device,
+        };
+        is_same.then(|| status.kind())
+    }
 }
 
 /// Resolves inodes to paths, with caches.
@@ -161,9 +184,7 @@ impl Search {
             let candidates = self.candidates.get_or_insert_with(|| candidates(tree));
             candidates.get(&(watch.device, watch.inode)).cloned()
         })?;
-        let status = status(&path)?;
-        let is_same = (status.device, status.inode) == (watch.device, watch.inode);
-        is_same.then(|| (path, status.kind()))
+        watch.kind_at(&path).map(|kind| (path, kind))
     }
 
     /// Like [`Self::find`], but slow. overlayfs decodes no handles without `nfs_export`, and no handle names a file that has
@@ -172,10 +193,7 @@ impl Search {
         /// What earlier walks have found. With the survey's, a freeze need not walk.
         static HINTS: Mutex<BTreeMap<(u64, u64), Vec<u8>>> = Mutex::new(BTreeMap::new());
         let key = (watch.device, watch.inode);
-        let verify = |path: &[u8]| {
-            let status = status(path).filter(|status| (status.device, status.inode) == key)?;
-            Some((path.to_vec(), status.kind()))
-        };
+        let verify = |path: &[u8]| Some((path.to_vec(), watch.kind_at(path)?));
         let hint = lock(&HINTS).get(&key).cloned();
         if let Some(found) = hint.as_deref().and_then(verify) {
             return Some(found);
@@ -349,6 +367,44 @@ mod tests {
                     "{path:?}"
                 );
                 assert_eq!(kind, status.st_mode() & libc::S_IFMT);
+            }
+            Ok(())
+        })
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn watches_on_an_overlay_of_two_file_systems_are_found() -> std::io::Result<()> {
+        const MOUNT: &str = "mount --make-rprivate / && mkdir own home root && mount -t tmpfs none own &&
+            mount -t tmpfs none home && mkdir -p own/share/deep home/share && touch own/share/file home/share/other &&
+            for layer in own home; do seq -f $layer/$layer%g 20 | xargs touch; done &&
+            mount -t overlay none -o lowerdir=own:home,xino=off root";
+        let directory = tempfile::tempdir()?;
+        pmig_sys::setns::aside(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+            let mut shell = std::process::Command::new("sh");
+            assert!(shell
+                .args(["-c", MOUNT])
+                .current_dir(&directory)
+                .status()?
+                .success());
+            // The last two have one inode number.
+            for name in [
+                "share",
+                "share/deep",
+                "share/file",
+                "share/other",
+                "own2",
+                "home3",
+            ] {
+                let path = directory.path().join("root").join(name);
+                let inotify =
+                    nix::sys::inotify::Inotify::init(nix::sys::inotify::InitFlags::empty())?;
+                inotify.add_watch(&path, nix::sys::inotify::AddWatchFlags::IN_ATTRIB)?;
+                let watch =
+                    Target::of(&Words::of(&held::fdinfo(inotify.as_fd())?)).expect("a watch");
+                let found = Search::default().walk(&watch).map(|(path, _)| path);
+                assert_eq!(found.as_deref().map(path_of), Some(path.as_path()));
             }
             Ok(())
         })

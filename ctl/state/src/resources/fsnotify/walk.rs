@@ -5,12 +5,16 @@ use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
 use nix::fcntl::ResolveFlag;
+use nix::sys::statfs;
+use pmig_sys::file;
 use pmig_sys::procfs;
 use std::collections::HashMap;
 use std::collections::VecDeque;
+use std::ffi::CString;
 use std::fs;
 use std::fs::File;
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::DirEntryExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -18,6 +22,10 @@ use std::path::PathBuf;
 
 /// A walk gives up after so many inodes.
 const MAX_INODES: usize = 500_000;
+
+pub(super) fn is_overlay(path: &Path) -> bool {
+    statfs::statfs(path).is_ok_and(|found| found.filesystem_type() == statfs::OVERLAYFS_SUPER_MAGIC)
+}
 
 /// A walk below the mount points of one file system.
 pub(super) struct Walk {
@@ -71,14 +79,27 @@ impl Walk {
             .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
             .resolve(ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS);
         let directory = openat2(&root, &Path::new(".").join(below), how)?;
-        for entry in fs::read_dir(procfs::path::own_fd(directory.as_raw_fd()))? {
+        let link = procfs::path::own_fd(directory.as_raw_fd());
+        // overlayfs may list a directory with the inode number that it has in its layer.
+        let renumbers = is_overlay(Path::new(&link));
+        for entry in fs::read_dir(link)? {
             let entry = entry?;
-            let relative = below.join(entry.file_name());
+            let (relative, is_directory) =
+                (below.join(entry.file_name()), entry.file_type()?.is_dir());
+            let inode = match renumbers && is_directory {
+                true => {
+                    file::cached_status_of_path(&CString::new(
+                        entry.path().into_os_string().into_vec(),
+                    )?)?
+                    .inode
+                }
+                false => entry.ino(),
+            };
             self.seen
-                .entry(entry.ino())
+                .entry(inode)
                 .or_default()
                 .push(point.join(&relative));
-            if entry.file_type()?.is_dir() {
+            if is_directory {
                 self.queue.push_back((index, relative));
             }
         }
