@@ -92,12 +92,12 @@ fn called_off(cluster: &Cluster) -> Result<()> {
 fn taken(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let nobodys = node1.run_ok("ipcmk -Q -p 0600 | grep -o '[0-9]*'")?;
     let workload = Workload::start(node1, "m5_shm")?;
+    let nobodys = node1.run_ok("ipcmk -Q -p 0600 | grep -o '[0-9]*'")?;
     let output = agents.pmigctl(0, &format!("explain --json {}", workload.pid))?;
     ensure!(
-        output.success() && output.text().contains("\"sysv-unused-stays\""),
-        "explain does not name sysv-unused-stays\n{output}"
+        !output.success() && output.text().contains("\"sysv-unused-stays\""),
+        "explain does not refuse sysv-unused-stays\n{output}"
     );
     node1.run_ok(&format!("ipcrm -q {nobodys}"))?;
     let id = node1.run_ok("awk 'NR == 2 { print $2 }' /proc/sysvipc/shm")?;

@@ -71,7 +71,7 @@ fn name_services(cluster: &Cluster) -> Result<()> {
 }
 
 fn texts(cluster: &Cluster) -> Result<()> {
-    // Guests start with whole seconds of their RTC, and a difference of one would add the note `clock-skew`.
+    // Guests that have run for long would otherwise add the note `clock-skew`.
     cluster.in_each_guest(|_, guest| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
         guest.run_ok(&format!("date -s @{}", now.as_secs_f64()))
@@ -102,10 +102,6 @@ fn texts(cluster: &Cluster) -> Result<()> {
             told.code == Some(exit::NOT_MOVABLE) && is_right,
             "{verb}: {told}"
         );
-        ensure!(
-            text.contains("[session-keyring]") == (verb == "explain"),
-            "{verb}: {told}"
-        );
     }
 
     let pid = sleeper(node1, "", "napper")?;
@@ -123,7 +119,7 @@ fn texts(cluster: &Cluster) -> Result<()> {
     node1.run_ok(&format!("kill {twin}; rmdir /var/tmp/only-here"))?;
     node1.wait_until(20, &format!("[ ! -d /proc/{twin} ]"))?;
 
-    // The limit of a cgroup that stays here concerns this process, unlike its session keyring.
+    // The limit of a cgroup that stays here concerns this process.
     let told = node1.run(&format!(
         "cd /sys/fs/cgroup && echo +memory >cgroup.subtree_control && mkdir small && echo 1G >small/memory.max &&
         echo {pid} >small/cgroup.procs && echo $$ >small/cgroup.procs && {TOOL} migrate --dry-run napper node2
@@ -149,7 +145,7 @@ fn texts(cluster: &Cluster) -> Result<()> {
     node2.run_ok(&format!("grep -q ^napper /proc/{pid}/cmdline"))?;
 
     let told = agents.pmigctl(1, "migrate -v napper node1")?;
-    for word in ["downtime", "phases", "rebuild", "[session-keyring]"] {
+    for word in ["downtime", "phases", "rebuild"] {
         ensure!(
             told.success() && told.text().contains(word),
             "{word}: {told}"

@@ -43,6 +43,16 @@ while not os.path.exists("stop"):
     print("round", rounds, flush=True)
 print("done", flush=True)
 """
+IS_LOCKED = """
+def is_locked(name):
+    databases[name].executescript("BEGIN IMMEDIATE; INSERT INTO t VALUES (1)")
+    try:
+        connect(name).execute("BEGIN IMMEDIATE")
+    except sqlite3.OperationalError as error:
+        return "locked" in str(error)
+    finally:
+        databases[name].execute("COMMIT")
+"""
 
 
 def prepare() -> None:
@@ -130,6 +140,45 @@ def listings(moves: int) -> None:
     run(0, f"rm -r {WORK}")
 
 
+def same_mtime() -> None:
+    """Each host has unpacked a file of one size and mtime."""
+    prepare()
+    path = "/etc/pmig-version"
+    for host in (0, 1):
+        run(host, f"echo 1.0.{host} >{path}; touch -d @499162500 {path}")
+    job = Evaluator(WORK)
+    try:
+        job(f"file = open('{path}', 'rb', 0)")
+        assert refusals(0, f"migrate {job.pid} node2") == {"file-differs"}
+        run(1, f"echo 1.0.0 >{path}; touch -d @499162500 {path}")
+        job.visit(1, "parent", "pipe")
+        job("file.read()", b"1.0.0\n")
+        job.end()
+    finally:
+        for host in (0, 1):
+            run(host, f"rm -rf {WORK} {path}")
+
+
+def visitors_state() -> None:
+    """SQLite's locks and watches on the operating system go out and come home."""
+    prepare()
+    job = Evaluator(WORK)
+    job("import ctypes; libc = ctypes.CDLL(None); watch = libc.inotify_init()")
+    job("[libc.inotify_add_watch(watch, path, 0x104) for path in (b'/usr/share', b'/etc/issue')]", [1, 2])
+    job("connect = lambda name: sqlite3.connect(name, isolation_level=None, timeout=0)")
+    job("databases = {name: connect(name) for name in ('delete', 'wal')}")
+    job("_ = [db.executescript(f'PRAGMA journal_mode={name}; CREATE TABLE t(n)') for name, db in databases.items()]")
+    job(f"exec({IS_LOCKED!r})")
+    job.options = "--strategy post-copy"
+    for host in (1, 0):
+        job.visit(host, "parent", "pipe")
+        job("[is_locked(name) for name in databases]", [True, True])
+    run(0, "touch /usr/share /etc/issue")
+    job("[number for number, *_ in struct.iter_unpack('4i', os.read(watch, 99))]", [1, 2])
+    job.end()
+    run(0, f"rm -r {WORK}")
+
+
 def damaged() -> None:
     prepare()
     log, whole, copy = WORK / "log", WORK / "whole.pmig", WORK / "copy.pmig"
@@ -171,4 +220,4 @@ def severed() -> None:
 
 
 if __name__ == "__main__":
-    main({scenario.__name__: scenario for scenario in (writes, half_listed, listings, damaged, severed)})
+    main({scenario.__name__: scenario for scenario in (writes, half_listed, listings, same_mtime, visitors_state, damaged, severed)})

@@ -101,7 +101,15 @@ def checkpoints() -> None:
     until(0, f"test ! -e /proc/{pid}")
     assert refusals(f"restore --detach {saved}") == {"file-unsaved"}
     assert refusals(f"restore --detach --accept file-unsaved {saved}") == set()
-    run(0, f"test /proc/{pid}/cwd -ef {WORK} && kill {pid} && rm -r {WORK} {saved}")
+    run(0, f"test /proc/{pid}/cwd -ef {WORK} && kill {pid} && rm {saved}")
+
+    pid = detached(f"files = [open('{WORK}/' + name, 'a') for name in ('rows', 'job.log')]")
+    run(0, f"pmigctl checkpoint {pid} {saved} && kill {pid} && echo later | tee -a {WORK}/rows {WORK}/job.log")
+    until(0, f"test ! -e /proc/{pid}")
+    assert refusals(f"restore --detach {saved}") == {"file-appended"}
+    run(0, f"truncate -s 0 {WORK}/rows")
+    assert refusals(f"restore --detach {saved}") == set()
+    run(0, f"kill {pid} && rm -r {WORK} {saved}")
 
 
 if __name__ == "__main__":

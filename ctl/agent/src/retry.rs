@@ -13,13 +13,20 @@ use pmig_proto::Owner;
 use pmig_proto::Side;
 use std::thread;
 use std::time::Duration;
+use std::time::Instant;
 
 /// How long processes run after the first refused freeze. The pause doubles three times.
 const PAUSE: Duration = Duration::from_millis(10);
 /// How many more freezes may find a process in the middle of a listing. Some programs are there much of the time.
 const LISTING_RETRIES: u32 = 16;
+/// How long a source then waits for the end of a long listing, and how long if the processes would end with their host.
+pub(crate) const LISTING_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_LISTING_LIMIT: Duration = Duration::from_secs(120);
+/// How long they run between the freezes of that wait.
+const LISTING_PAUSE: Duration = Duration::from_millis(500);
 /// The obstacles that short-lived files cause, or a signal handler or a busy share, and those that an offer with digests may settle.
-const TRANSIENT_OBSTACLES: [&str; 9] = [
+const TRANSIENT_OBSTACLES: [&str; 10] = [
+    destination::FILE_UNVERIFIED.code,
     destination::SQLITE_INODE.code,
     destination::DIRECTORY_ORDER.code,
     destination::SHARE_DIFFERS.code,
@@ -49,6 +56,8 @@ pub(crate) struct Retries {
     count: u32,
     /// How many of them were for a listing, and do not count against the limit.
     listings: u32,
+    /// Until when the freeze is repeated for a listing.
+    listing_deadline: Instant,
 }
 
 impl Retries {
@@ -57,18 +66,31 @@ impl Retries {
             step,
             count: 0,
             listings: 0,
+            listing_deadline: Instant::now(),
+        }
+    }
+
+    /// Counts the retries of a freeze that waits up to `listing_limit` for the end of a listing.
+    pub(crate) fn of_freeze(listing_limit: Duration) -> Self {
+        Self {
+            listing_deadline: Instant::now() + listing_limit,
+            ..Self::of(Step::Freeze)
         }
     }
 
     /// Returns whether the step is repeated after `failure`.
     pub(crate) fn allow(&mut self, failure: &Failure) -> bool {
         let is_refusal = failure.code == FailureCode::NotMovable;
-        let mut codes = failure.obstacles.iter().map(|obstacle| &obstacle.code);
-        if matches!(self.step, Step::Freeze)
-            && codes.any(|code| code == source::DIRECTORY_HALF_READ.code)
-        {
+        let is_listing =
+            |obstacle: &ObstacleReport| obstacle.code == source::DIRECTORY_HALF_READ.code;
+        if matches!(self.step, Step::Freeze) && failure.obstacles.iter().any(is_listing) {
             self.listings += 1;
-            return self.listings <= LISTING_RETRIES;
+            let mut refusals = failure
+                .obstacles
+                .iter()
+                .filter(|obstacle| obstacle.refuses());
+            return self.listings <= LISTING_RETRIES
+                || refusals.all(is_listing) && Instant::now() < self.listing_deadline;
         }
         let (limit, may_pass) = match self.step {
             Step::Offer => (5, is_refusal && are_transient(&failure.obstacles)),
@@ -84,7 +106,9 @@ impl Retries {
 
     /// Counts a retry, and waits until it is due. The processes must be running.
     pub(crate) fn back_off(&mut self) {
-        if matches!(self.step, Step::Freeze) {
+        if self.listings > LISTING_RETRIES {
+            thread::sleep(LISTING_PAUSE);
+        } else if matches!(self.step, Step::Freeze) {
             thread::sleep(PAUSE * (1 << self.count.min(3)));
         }
         self.count += 1;
@@ -132,4 +156,27 @@ fn is_transient(failure: &Failure) -> bool {
         _ => false,
     };
     may_pass && was_admitted && failure.owner == Owner::SourceRunning
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_listing_is_waited_for_until_the_limit() {
+        let listing = Found::new(&source::DIRECTORY_HALF_READ, "/srv").report();
+        let other = Found::process(&source::SOCKET).report();
+        for (limit, obstacles, expected) in [
+            (DRAIN_LISTING_LIMIT, vec![listing.clone()], 100),
+            (DRAIN_LISTING_LIMIT, vec![listing.clone(), other], 16),
+            (Duration::ZERO, vec![listing], 16),
+        ] {
+            let (mut retries, failure) =
+                (Retries::of_freeze(limit), Failure::not_movable(obstacles));
+            assert_eq!(
+                (0..100).take_while(|_| retries.allow(&failure)).count(),
+                expected
+            );
+        }
+    }
 }

@@ -49,7 +49,6 @@ pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
         implied.extend([&source::LISTENER_LEAVES, &source::ADDRESS_CHANGES]);
     }
     let accepted = (!plan.is_unattended).then_some(plan.request.accepted.as_slice());
-    implied.extend(of_kernels(all));
     enforce(all, accepted, &implied);
 }
 
@@ -64,11 +63,6 @@ pub(crate) fn of_recall(accepted: &[String]) -> Vec<String> {
     ];
     let undone = undone.iter().map(|risk| risk.code.to_owned());
     undone.chain(accepted.iter().cloned()).collect()
-}
-
-/// Returns the risk that cannot be judged between different kernels: each gets its own compilation of one AppArmor profile.
-pub(crate) fn of_kernels(all: &[ObstacleReport]) -> Option<&'static Obstacle> {
-    has(all, &destination::KERNEL_BUILD).then_some(&destination::APPARMOR_DIFFERS)
 }
 
 fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {

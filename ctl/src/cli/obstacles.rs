@@ -3,7 +3,6 @@
 //! the other objects that have it.
 
 use crate::cli::remedies::GivenFlags;
-use pmig_core::admission;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_proto::printable;
@@ -27,14 +26,10 @@ pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
         &destination::MODULE_VERSION,
         &destination::KERNEL_BUILD,
         &destination::VDSO_REDIRECTED,
-        &destination::CPU_VENDOR,
         &destination::CPU_OLDER,
-        &destination::RING_TIMEOUTS,
+        &destination::KERNEL_OLDER,
     ];
-    let mut routine = admission::ALWAYS.iter().chain(&of_hosts);
-    // With systemd every process has a cgroup. The note has an object if there is more to say.
-    let is_any_cgroup = obstacle.code == source::CGROUP_CHANGES.code && obstacle.object.is_empty();
-    !obstacle.refuses() && (is_any_cgroup || routine.any(|one| one.code == obstacle.code))
+    !obstacle.refuses() && of_hosts.iter().any(|kind| kind.code == obstacle.code)
 }
 
 /// Whether this note says what happens to a part of a workload's data.

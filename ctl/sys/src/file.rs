@@ -138,6 +138,20 @@ pub fn status_of_cached(file: BorrowedFd<'_>) -> io::Result<Status> {
     )
 }
 
+/// Returns the ID of the mount of an open file. No other mount gets it until the next boot.
+pub fn unique_mount_id(file: BorrowedFd<'_>) -> io::Result<u64> {
+    // SAFETY: the structure has only integer fields, so all zeros is valid.
+    let mut status: libc::statx = unsafe { std::mem::zeroed() };
+    let (flags, mask) = (
+        libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC,
+        libc::STATX_MNT_ID_UNIQUE,
+    );
+    // SAFETY: the path is NUL-terminated, the structure outlives the call.
+    let result = unsafe { libc::statx(file.as_raw_fd(), c"".as_ptr(), flags, mask, &mut status) };
+    check_errno(result.into())?;
+    Ok(status.stx_mnt_id)
+}
+
 /// Like [`status_of_cached`] for a path. It follows no last symlink, and triggers no automount.
 pub fn cached_status_of_path(path: &CStr) -> io::Result<Status> {
     let flags = libc::AT_SYMLINK_NOFOLLOW | libc::AT_NO_AUTOMOUNT | libc::AT_STATX_DONT_SYNC;

@@ -9,15 +9,19 @@ use pmig_proto::FailureCode;
 use serde_json::json;
 
 /// Obstacles that no longer occur. Their codes are not reused.
-const RETIRED: [&str; 12] = [
+const RETIRED: [&str; 16] = [
     "amx",
+    "cpu-vendor",
     "data-overwritten",
     "data-stays",
     "file-description-parted",
+    "inode-changes",
     "log-changes",
     "netlink-leaves",
     "peer-outdated",
     "peer-unverified",
+    "ring-timeouts",
+    "selinux-unlabelled",
     "service-hooks",
     "service-hooks-missing",
     "tun-leaves",

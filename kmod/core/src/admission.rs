@@ -170,9 +170,6 @@ pub const KNOWN_FILE_FLAGS: u32 = open::READ
     | open::FOLLOWS
     | open::OTHER_PRIVILEGES;
 
-/// The notes that apply to every migration.
-pub static ALWAYS: &[&Obstacle] = &[&found::SESSION_KEYRING];
-
 /// Returns the obstacle for a kind of file, or `None` if the kind can be migrated.
 pub const fn file_kind(kind: FileKind) -> Option<&'static Obstacle> {
     match kind {

@@ -94,7 +94,7 @@ these differences:
 | `SO_TIMESTAMP` of messages that were queued in a unix socket | it is the time at which the program reads the message |
 | `getpeername` of a unix socket whose peer is closed | the peer is recreated without its name |
 | `/proc/sys/kernel/random/boot_id` | it is the destination's, except in podman containers, where the original boot ID is mounted over it |
-| `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | session and user keyrings belong to the host (note `session-keyring`) |
+| `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | session and user keyrings belong to the host (`session-keyring` refuses a user of Kerberos tickets in one) |
 | the name that `/proc/PID` shows for a deleted file or directory | if that name is in use on the destination, it gets another one, or that of its remaining hard link |
 | `ns:time*`, `timens_offsets` | a time namespace keeps the clocks continuous |
 | `ns:pid*`, `ns:mnt`, `mountinfo` | if PIDs are in use on the destination, a new PID namespace with its own procfs preserves them |
@@ -102,7 +102,7 @@ these differences:
 | after post-copy, which `pre-copy`, `stop-and-copy` and `auto` without `--max-downtime` never use: a mapping with missing pages cannot be moved together with others or registered with a userfaultfd, and an adjacent mapping created in that time is never merged with it, so `mremap` across both fails | a userfaultfd serves the missing pages (`is_mergeable_vma()`, `mm/vma.c`; `vma_multi_allowed()`, `mm/mremap.c`) |
 | the file system type, size and directory timestamps of a service's private directories | a host directory (`PrivateTmp=`) becomes a tmpfs on the destination |
 | the identifier, priority and unit of journal entries | the stream is reconnected with the program's name and the default priority |
-| `fd:st_ino of *`, `fd:st_dev of *`, `fd:link of *`, `fdinfo:ino of *`, `fdinfo:mnt_id of *`, `fdinfo:tfd of *`, `fdinfo:eventfd-id of *` | IDs of pipes, sockets, mounts and pseudo files; for files on disk see the note `inode-changes` |
+| `fd:st_ino of *`, `fd:st_dev of *`, `fd:link of *`, `fdinfo:ino of *`, `fdinfo:mnt_id of *`, `fdinfo:tfd of *`, `fdinfo:eventfd-id of *` | IDs of pipes, sockets, mounts and pseudo files; a file on disk keeps its inode number only on a shared file system |
 | BPF map IDs (`fdinfo:map_id of *`), and the key order of hash maps | the kernel allocates the IDs, and seeds each hash at random |
 | a nearly full LRU BPF map may have lost elements | the kernel evicts several at a time |
 | `fdinfo:settime flags of *` | a timerfd is re-armed with an absolute time, so that it expires on schedule |

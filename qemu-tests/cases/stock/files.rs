@@ -16,6 +16,14 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_files.py half_listed",
         ),
         scenario(
+            "equal_size_and_mtime_prove_nothing: a file with other contents is refused",
+            "stock_files.py same_mtime",
+        ),
+        scenario(
+            "visitor_keeps_sqlite_locks_and_watches: a later connection sees the lock, and watches on /usr and /etc come home",
+            "stock_files.py visitors_state",
+        ),
+        scenario(
             "listings_stay_right: a job that lists directories and starts Python all the time moves 4 times",
             "stock_files.py listings 4",
         ),

@@ -43,6 +43,7 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::file_rules::listing;
 use pmig_state::resources::mounts::binds;
 use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::private_copies::checkpoint::SavedFiles;
@@ -196,7 +197,6 @@ pub(super) fn prepare(
     let _view = enter(restore.mounts.as_ref().map(|own| own.view.as_ref()))?;
     let here = agent.machine.saved_facts()?;
     let mut found = compare::compare(&saved.summary.host, &here);
-    let mut implied = Vec::from_iter(risks::of_kernels(&reports(&found)));
     found.retain(|one| !EXPECTED.contains(&one.obstacle));
     let rewinds = plan_files(restore, saved, was_restored, &mut found)?;
     let memory_bytes = saved
@@ -211,6 +211,7 @@ pub(super) fn prepare(
     }
     found.extend(ties::checkpoint::unsaved(tree, &source::TIE_SEVERED));
     keep_own_addresses(tree)?;
+    listing::add_missing_rules(tree);
     let private_copies = SavedFiles::take(tree);
     let setup = ties::checkpoint::reconnect(tree, request.caller.as_ref());
     let is_callers = setup.is_some() || request.is_requeued;
@@ -223,9 +224,14 @@ pub(super) fn prepare(
     allowance.mounts.clone_from(&restore.mounts);
     all.extend(reports(&found));
     let mut all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
+    let mut implied = Vec::new();
     // A clone shares its directory with the original, and a requeued job with the other jobs of its batch.
     if request.clones || request.is_requeued {
-        implied.extend([&destination::FILE_UNSAVED, &destination::FILE_KEPT]);
+        implied.extend([
+            &destination::FILE_UNSAVED,
+            &destination::FILE_KEPT,
+            &destination::FILE_APPENDED,
+        ]);
     }
     risks::enforce(&mut all, Some(&restore.request.accepted), &implied);
     if all.iter().any(ObstacleReport::refuses) {

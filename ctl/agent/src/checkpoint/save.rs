@@ -35,6 +35,7 @@ use crate::plan::CheckpointData;
 use crate::plan::Goal;
 use crate::plan::Plan;
 use crate::process::Process;
+use crate::retry;
 use crate::risks;
 use crate::survey::Survey;
 use crate::users;
@@ -241,12 +242,13 @@ impl Save<'_> {
         }
         // A job that goes on loses nothing by its checkpoint.
         if self.request.stops {
-            let severed = self
-                .request
-                .settings
-                .severs
-                .then_some(&source::INPUT_UNSAVED);
-            risks::enforce(&mut all, Some(&self.request.accepted), severed.as_slice());
+            let severed = [&source::INPUT_UNSAVED, &source::ORPHAN_STAYS];
+            let implied = if self.request.settings.severs {
+                &severed[..]
+            } else {
+                &[]
+            };
+            risks::enforce(&mut all, Some(&self.request.accepted), implied);
         }
         match all.iter().any(ObstacleReport::refuses) {
             true => Err(refusal(all).in_other_words("saved")),
@@ -320,6 +322,7 @@ impl Save<'_> {
         let attempts = Cell::new(0);
         let freeze = Freeze {
             deadline: agent.options.freeze_deadline,
+            listing_limit: retry::LISTING_LIMIT,
             cancel: self.cancel,
             leaves_behind: None,
             group: &Group::new(vec![self.cancel.clone()]),

@@ -9,7 +9,6 @@ use crate::migrate::group::Group;
 use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Phases;
 use crate::retry::Retries;
-use crate::retry::Step;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
@@ -18,6 +17,8 @@ use std::time::Duration;
 /// How processes are frozen and captured.
 pub(crate) struct Freeze<'a> {
     pub(crate) deadline: Duration,
+    /// How long the freeze is repeated while a process is in the middle of listing a directory.
+    pub(crate) listing_limit: Duration,
     pub(crate) cancel: &'a Cancel,
     /// See [`Source::capture`].
     pub(crate) leaves_behind: Option<u64>,
@@ -44,7 +45,7 @@ impl Freeze<'_> {
         phases: &mut Phases<'_>,
         limit: impl Fn() -> Result<T, Failure>,
     ) -> Result<Held<T>, Failure> {
-        let mut retries = Retries::of(Step::Freeze);
+        let mut retries = Retries::of_freeze(self.listing_limit);
         loop {
             source.wait_until_idle()?;
             let (frozen_at, limit) = (realtime_ns(), limit()?);
@@ -74,8 +75,9 @@ impl Freeze<'_> {
             }
             drop(limit);
             source.thaw()?;
-            self.agree(true)?;
+            // The other members wait for the longest pause while they run.
             retries.back_off();
+            self.agree(true)?;
         }
     }
 

@@ -28,22 +28,32 @@ pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
     let holders = shared
         .map(|of| uses.descriptors(of.id()))
         .filter(|all| all.iter().all(|one| one.fd() > 2));
-    let (ancestors, mut shared) = (process_tree::lineage(first), Vec::new());
-    for file in holders.filter_map(|all| Some(all.first()?.name())) {
-        // What the process has inherited, its siblings have too.
-        if !process::is_open_in(file, ancestors.get(1..).unwrap_or_default())? {
-            shared.push(file);
-        }
-    }
+    let shared = not_inherited(first, holders.filter_map(|all| Some(all.first()?.name())))?;
     orphans_sharing(tree, first, &shared)
 }
 
-/// Returns a note for each orphan that shares a standard stream with the processes. Nothing tells whether they have started it.
+/// Drops the `files`, each a PID and an fd, that an ancestor of `first` has open. Its siblings have those too.
+fn not_inherited(
+    first: u32,
+    files: impl IntoIterator<Item = (u32, u32)>,
+) -> io::Result<Vec<(u32, u32)>> {
+    let (ancestors, mut kept) = (process_tree::lineage(first), Vec::new());
+    for file in files {
+        if !process::is_open_in(file, ancestors.get(1..).unwrap_or_default())? {
+            kept.push(file);
+        }
+    }
+    Ok(kept)
+}
+
+/// Returns a risk for each orphan that shares a standard stream which the processes do not share with their ancestors. They
+/// have probably started it, but so may a script that has exited.
 pub fn left_behind(tree: &Tree) -> io::Result<Vec<Found>> {
     let Some(first) = tree.first().map(Image::host_pid) else {
         return Ok(Vec::new());
     };
-    let orphans = orphans_sharing(tree, first, &[0, 1, 2].map(|fd| (first, fd)))?;
+    let streams = not_inherited(first, [0, 1, 2].map(|fd| (first, fd)))?;
+    let orphans = orphans_sharing(tree, first, &streams)?;
     Ok(orphans
         .into_iter()
         .map(|pid| Found::new(&source::ORPHAN_STAYS, format!("process {pid}")))
@@ -116,5 +126,20 @@ mod tests {
             [("orphan-stays", format!("process {}", orphan.trim()))]
         );
         job.wait().map(drop)
+    }
+
+    #[test]
+    fn an_orphan_of_the_same_shell_is_not_named() -> io::Result<()> {
+        let script = "exec 3<&0; cat <&3 & job=$!; (cat <&3 &); echo $job; wait";
+        let mut shell = Command::new("sh")
+            .args(["-c", script])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut job = String::new();
+        io::BufReader::new(shell.stdout.as_mut().expect("a pipe")).read_line(&mut job)?;
+        let job = job.trim().parse().expect("a PID");
+        assert_eq!(left_behind(&Tree::from(Image::empty(job)))?.len(), 0);
+        shell.wait().map(drop)
     }
 }

@@ -122,23 +122,14 @@ fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> V
     found
 }
 
-/// Returns notes on what any migration of this process changes, including what only `/proc` shows. None of them is a
-/// refusal.
-pub fn notes(process: &ProcessFacts) -> Vec<Found> {
-    let mut found: Vec<Found> = admission::ALWAYS
-        .iter()
-        .map(|obstacle| Found::process(obstacle))
-        .collect();
-    if !matches!(process.cgroup.as_str(), "" | "/") {
-        found.push(match limit_of(&process.cgroup) {
-            Some(limit) => Found::new(
-                &source::CGROUP_CHANGES,
-                format!("the process (limited by {limit})"),
-            ),
-            None => Found::process(&source::CGROUP_CHANGES),
-        });
-    }
-    found
+/// Returns a note if the process leaves a cgroup that limits it.
+pub fn notes(process: &ProcessFacts) -> Option<Found> {
+    let limit =
+        limit_of(&process.cgroup).filter(|_| !matches!(process.cgroup.as_str(), "" | "/"))?;
+    Some(Found::new(
+        &source::CGROUP_CHANGES,
+        format!("the process (limited by {limit})"),
+    ))
 }
 
 /// Returns the innermost control file that limits memory, CPU time or I/O in `cgroup`. `pids.max` does not count:

@@ -11,9 +11,11 @@ use crate::authz::file_access;
 use crate::authz::privileges;
 use crate::authz::quotas;
 use crate::image::cgroup::CgroupLocation;
+use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::user::User;
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_proto::MigrationId;
 use pmig_runtime::systemd::service;
@@ -56,7 +58,7 @@ impl UnprivilegedUser {
         Ok(Self { user, limits })
     }
 
-    /// Returns the obstacles to restoring `tree` for this user, and notes on what [`UnprivilegedUser::confine`] would reduce.
+    /// Returns the obstacles to restoring `tree` for this user.
     pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
         let demands = privileges::demands(&self.user, tree);
         let mut rights = demands.names;
@@ -68,25 +70,34 @@ impl UnprivilegedUser {
             .collect();
         let paths = file_access::violations(&self.user, tree)?.into_iter();
         found.extend(paths.map(|path| Found::new(&destination::USER_PLACE, path)));
-        for (index, (name, most)) in self.limits.iter().enumerate() {
-            if tree
-                .processes
-                .iter()
-                .any(|image| image.limits.limits[index].maximum.get() > *most)
-            {
-                found.push(Found::new(
-                    &destination::USER_LIMITS,
-                    format!("{name} {most}"),
-                ));
-            }
-        }
+        found.extend(self.lowered_limits(tree));
         if !tree.groups.is_empty() {
-            found.push(Found::new(
-                &destination::USER_LIMITS,
-                "its cgroups are not migrated",
-            ));
+            found.push(Found::process(&source::CGROUP_CHANGES));
         }
         Ok(found)
+    }
+
+    /// Returns a risk for each soft limit that [`UnprivilegedUser::confine`] would lower, and that a growing job runs into. The
+    /// defaults of the others differ with the size of a host, and the restore checks what is in use of them.
+    fn lowered_limits(&self, tree: &Tree) -> Vec<Found> {
+        let growing = [
+            libc::RLIMIT_CPU,
+            libc::RLIMIT_FSIZE,
+            libc::RLIMIT_DATA,
+            libc::RLIMIT_STACK,
+            libc::RLIMIT_AS,
+        ];
+        let lowered = growing.into_iter().filter_map(|resource| {
+            let (name, most) = &self.limits[resource as usize];
+            let is_above =
+                |image: &Image| image.limits.limits[resource as usize].current.get() > *most;
+            let text = || format!("{name} {most}");
+            tree.processes
+                .iter()
+                .any(is_above)
+                .then(|| Found::new(&destination::USER_LIMITS, text()))
+        });
+        lowered.collect()
     }
 
     /// Applies the user's resource limits and file permissions to `tree`, and places it in the user's systemd slice.
@@ -117,5 +128,37 @@ impl UnprivilegedUser {
                 ),
                 is_scope: true,
             });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lower_soft_limit_that_a_job_grows_into_is_a_risk() {
+        let user = UnprivilegedUser {
+            user: User::named("nobody").expect("a user"),
+            limits: std::array::from_fn(|_| ("limit".to_owned(), 100)),
+        };
+        for (resource, soft, expected) in [
+            (libc::RLIMIT_CPU, 101, "user-limits"),
+            (libc::RLIMIT_CPU, 100, ""),
+            (libc::RLIMIT_NPROC, 101, ""),
+        ] {
+            let mut image = Image::empty(5);
+            image
+                .limits
+                .limits
+                .iter_mut()
+                .for_each(|limit| limit.current.set(0));
+            let limit = &mut image.limits.limits[resource as usize];
+            (limit.current, limit.maximum) = (soft.into(), u64::MAX.into());
+            let found = user.lowered_limits(&image.into());
+            assert_eq!(
+                String::from_iter(found.iter().map(|found| found.obstacle.code)),
+                expected
+            );
+        }
     }
 }

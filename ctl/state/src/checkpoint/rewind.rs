@@ -173,7 +173,8 @@ pub fn plan(
             Ok(Decision::Unchanged) => {}
             Ok(Decision::Append) => {
                 appended.extend(ids.clone());
-                if policy.has_run_on && !policy.keeps_logs {
+                if policy.has_run_on && !policy.keeps_logs && !is_named_like_log(&offer.first.path)
+                {
                     found.push(Found::new(&destination::FILE_APPENDED, name));
                 }
             }
@@ -231,6 +232,11 @@ pub fn plan(
     // They say what is outdated on the hosts that a running process has left.
     tree.remnants.clear();
     (rewinds, found)
+}
+
+/// A log may tell twice what a job has done twice.
+fn is_named_like_log(path: &[u8]) -> bool {
+    path.starts_with(b"/var/log/") || path.ends_with(b".log") || path.ends_with(b"/nohup.out")
 }
 
 fn decide(

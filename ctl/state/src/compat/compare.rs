@@ -8,8 +8,8 @@ use pmig_core::obstacle::Obstacle;
 use pmig_host::found::Found;
 use pmig_wire::thread::RestartKind;
 
-/// Wall clock skew above which a note is reported, in nanoseconds.
-const CLOCK_SKEW: u64 = 1_000_000_000;
+/// Wall clock skew above which a note is reported, in nanoseconds. The hosts read their clocks at different times.
+const CLOCK_SKEW: u64 = 30_000_000_000;
 
 /// Returns the obstacles between the two hosts that apply to any process.
 ///
@@ -105,16 +105,6 @@ fn cpu(source: &HostFacts, destination: &HostFacts, found: &mut Vec<Found>) {
     if !missing.is_empty() {
         found.push(Found::new(&between::CPU_OLDER, missing.join(", ")));
     }
-    if (&here.vendor, &here.model) != (&there.vendor, &there.model) {
-        found.push(Found::new(
-            &between::CPU_VENDOR,
-            format!(
-                "{} here, {} there",
-                or_none(&here.model),
-                or_none(&there.model)
-            ),
-        ));
-    }
 }
 
 fn has_probed_all(host: &HostFacts) -> bool {
@@ -195,10 +185,11 @@ mod tests {
         assert_eq!(codes(|host| host.build_id = "bb".into()), ["kernel-build"]);
         assert_eq!(codes(|host| host.vdso = "ff".into()), ["vdso"]);
         assert_eq!(codes(|host| host.page_size = 65536), ["page-size"]);
-        assert_eq!(codes(|host| host.cpu.model = "N".into()), ["cpu-vendor"]);
+        assert_eq!(codes(|host| host.cpu.model = "N".into()), [""; 0]);
         assert_eq!(codes(|host| host.harvested = 0), ["restart-unknown"]);
+        assert_eq!(codes(|host| host.clocks.realtime = 5_000_000_000), [""; 0]);
         assert_eq!(
-            codes(|host| host.clocks.realtime = 5_000_000_000),
+            codes(|host| host.clocks.realtime = 50_000_000_000),
             ["clock-skew"]
         );
     }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps the open SQLite databases working whose copies have other inode numbers.
+//! Keeps the open SQLite databases working that get another device or inode number.
 //!
 //! SQLite remembers the device and inode number that it saw at `open`. If the path has another number, it opens no rollback
 //! journal, and fails with `SQLITE_READONLY_DBMOVED` (`databaseIsUnmoved()`, pager.c). With any journal, a later connection of
-//! the same process would not see the locks of the earlier ones (`findInodeInfo()`, os_unix.c). No file system lets a copy
-//! choose its number, so the source [finds](super::sqlite_memory) that pair in memory, and the destination overwrites it.
+//! the same process would not see the locks of the earlier ones (`findInodeInfo()`, os_unix.c). A copy has another pair, and so
+//! has the same file on another NFS client or in a visitor's view. So the source [finds](super::sqlite_memory) that pair in
+//! memory, and the destination overwrites it.
 
 use crate::error::io;
 use crate::error::CaptureError;
@@ -12,10 +13,11 @@ use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::identity;
 use crate::files::manifest::is_elsewhere;
+use crate::files::plan::Plan;
 use crate::files::sqlite_memory::FileId;
 use crate::files::sqlite_memory::Memory;
+use crate::files::sqlite_memory::Wanted;
 use crate::image::capture_mode::CaptureMode;
-use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -26,24 +28,33 @@ use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_host::report::Report;
 use pmig_sys::file;
+use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::sync::lock;
 use pmig_wire::file::open;
-use pmig_wire::file::FileKind;
 use pmig_wire::filesync::Database;
 use pmig_wire::record::Kind;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::io::Read;
 use std::os::fd::AsFd;
+use std::sync::Mutex;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
-/// Offset of the file format write version in the header: 1 for a rollback journal, 2 for WAL.
-const WRITE_VERSION: usize = 18;
+/// The smallest page size.
+const PAGE: usize = 512;
+/// So many random bytes have 221 different values on average.
+const RANDOM_VALUES: usize = 190;
+const MAX_REMEMBERED: usize = 1 << 16;
+
+/// The files in which a survey has seen other data, with their paths. A freeze does not read them again.
+static OTHER_FILES: Mutex<BTreeSet<(FileId, Vec<u8>)>> = Mutex::new(BTreeSet::new());
 
 /// Where the process `pid` remembers the device and inode number of the open file `file`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,24 +75,44 @@ pub(crate) fn stored_ids(tree: &Tree) -> &[StoredId] {
 /// What the header of a file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
-    Rollback,
-    Wal,
-    /// A database has no header until its first commit.
-    Empty,
+    Database,
+    /// A database has no header until its first commit, and an encrypted one consists of random pages.
+    Undecided,
     Other,
 }
 
-fn format_of(of: &OpenFile, (tid, fd): (u32, u32)) -> std::io::Result<Format> {
-    let (file, mut header) = (HeldFile::open(of, &procfs::path::fd(tid, fd))?, Vec::new());
-    file.reopen()?
-        .take(WRITE_VERSION as u64 + 1)
-        .read_to_end(&mut header)?;
-    Ok(match header.get(WRITE_VERSION) {
-        Some(1) if header.starts_with(MAGIC) => Format::Rollback,
-        Some(_) if header.starts_with(MAGIC) => Format::Wal,
-        _ if header.is_empty() => Format::Empty,
-        _ => Format::Other,
-    })
+fn id_of(file: &OpenFile) -> FileId {
+    [file.file.device.get(), file.file.inode.get()]
+}
+
+fn format_of(file: &OpenFile, (tid, fd): (u32, u32), mode: CaptureMode) -> std::io::Result<Format> {
+    let key = (id_of(file), file.path.clone());
+    if mode == CaptureMode::Frozen && lock(&OTHER_FILES).contains(&key) {
+        return Ok(Format::Other);
+    }
+    let (held, mut page) = (
+        HeldFile::open(file, &procfs::path::fd(tid, fd))?,
+        Vec::with_capacity(PAGE),
+    );
+    held.reopen()?.take(PAGE as u64).read_to_end(&mut page)?;
+    let is_random = || {
+        file.file.size.get().is_multiple_of(PAGE as u64)
+            && HashSet::<_>::from_iter(&page).len() >= RANDOM_VALUES
+    };
+    let format = match () {
+        () if page.starts_with(MAGIC) => Format::Database,
+        () if page.is_empty() || is_random() => Format::Undecided,
+        () => Format::Other,
+    };
+    let mut others = lock(&OTHER_FILES);
+    if others.len() >= MAX_REMEMBERED {
+        others.clear();
+    }
+    match format {
+        Format::Other => others.insert(key),
+        _ => others.remove(&key),
+    };
+    Ok(format)
 }
 
 /// A file that one address space may use as a database.
@@ -97,7 +128,8 @@ fn maps_sqlite(tree: &Tree, image: &Image) -> bool {
         .vmas
         .iter()
         .filter_map(|vma| tree.file(vma.file.get()));
-    mapped.any(|of| memchr::memmem::find(&of.path, b"sqlite").is_some())
+    let contains = |path, name: &str| memchr::memmem::find(path, name.as_bytes()).is_some();
+    mapped.any(|file| contains(&file.path, "sqlite") || contains(&file.path, "sqlcipher"))
 }
 
 fn is_named_like_database(of: &OpenFile) -> bool {
@@ -107,22 +139,24 @@ fn is_named_like_database(of: &OpenFile) -> bool {
         .any(|known| extension == *known)
 }
 
-/// Returns the copied files that may be databases, by the index of the process that records the address space.
+/// Returns the files that may be databases, by the index of the process that records the address space.
 fn candidates(
     tree: &Tree,
+    mode: CaptureMode,
 ) -> Result<BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>>, CaptureError> {
     let uses = LazyCell::new(|| tree.uses());
-    let offered = tree.offered().into_iter().flat_map(|offer| offer.group);
-    let offered: HashSet<u32> = offered.map(OpenFile::id).collect();
-    let is_copied = |of: &&OpenFile| {
-        of.kind() == FileKind::Regular
-            && of.has(open::READ)
-            && (offered.contains(&of.id()) || of.can_be_offered() && is_replicated(tree, &of.path))
+    let paths = tree.files.iter().map(|file| file.path.as_slice());
+    let in_wal_mode: HashSet<_> = paths
+        .filter_map(|path| path.strip_suffix(b"-wal"))
+        .collect();
+    // Opening the file would break its write lease.
+    let is_readable = |file: &&OpenFile| {
+        file.can_be_offered() && file.has(open::READ) && !file.has(open::WRITE_LEASE)
     };
     let mut all: BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>> = BTreeMap::new();
     let (mut formats, mut has_library) = (HashMap::new(), HashMap::new());
-    for of in tree.files.iter().filter(is_copied) {
-        let id = [of.file.device.get(), of.file.inode.get()];
+    for of in tree.files.iter().filter(is_readable) {
+        let id = id_of(of);
         for holder in uses.descriptors(of.id()) {
             let index = tree.memory_of(holder.place);
             let mut is_likely = || {
@@ -134,15 +168,18 @@ fn candidates(
             }
             let format = match formats.get(&id) {
                 Some(format) => Some(*format),
-                None => format_of(of, holder.name())
+                None => format_of(of, holder.name(), mode)
                     .unless_unreadable()
                     .map_err(io(format!("read {}", of.display())))?,
             };
             let Some(format) = format else { continue };
             formats.insert(id, format);
-            if format == Format::Other || format == Format::Empty && !is_likely() {
-                continue;
-            }
+            let format = match format {
+                Format::Undecided if in_wal_mode.contains(of.path.as_slice()) => Format::Database,
+                Format::Undecided if !is_likely() => continue,
+                Format::Other => continue,
+                format => format,
+            };
             let fds = Vec::new();
             let candidate = all.entry(index).or_default().entry(id);
             let candidate = candidate.or_insert(Candidate { of, format, fds });
@@ -155,21 +192,26 @@ fn candidates(
     Ok(all)
 }
 
-/// Finds where the processes remember their copied databases. Lists those with a rollback journal for which that fails.
+/// Finds where the processes remember their databases. Lists the writable ones for which that fails.
 pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
     let (mut stored, mut unproven) = (Vec::new(), Vec::new());
-    for (index, files) in candidates(tree)? {
+    for (index, files) in candidates(tree, mode)? {
         let image = &tree.processes[index];
-        let fds = files
-            .iter()
-            .flat_map(|(id, file)| file.fds.iter().map(|fd| (*fd, *id)));
-        let fds: BTreeMap<u32, FileId> = fds.collect();
+        let fds = files.iter().flat_map(|(id, file)| {
+            let wanted = Wanted {
+                id: *id,
+                path: &file.of.path,
+            };
+            file.fds.iter().map(move |fd| (*fd, wanted))
+        });
+        let fds = BTreeMap::from_iter(fds);
         let search = || {
             let memory = Memory::open(image)?;
             let mut found = memory.known_ids(&fds)?;
             // An empty file of another name is mostly a lock file, for which no pause is lengthened.
             let is_missing = |(id, file): (&FileId, &Candidate<'_>)| {
-                (file.format != Format::Empty
+                (file.format == Format::Database
+                    || file.of.file.size.get() != 0
                     || mode == CaptureMode::Running
                     || is_named_like_database(file.of))
                     && !found.values().any(|known| known == id)
@@ -190,7 +232,7 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             address: *address,
         }));
         for (id, file) in &files {
-            let is_at_risk = file.format == Format::Rollback && file.of.has(open::WRITE);
+            let is_at_risk = file.format == Format::Database && file.of.has(open::WRITE);
             let record = Database {
                 file: file.of.id().into(),
             };
@@ -205,19 +247,25 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
     Ok(())
 }
 
-/// Refuses the databases that would have another inode number on this host, which their processes cannot be told.
-pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let ids = tree.databases.iter().map(|one| one.file.get());
+/// Refuses the databases that would have another pair on this host, which their processes cannot be told.
+pub(crate) fn check(tree: &Tree, plan: &Plan, is_checkpoint: bool, report: &mut Report) {
+    let ids = tree.databases.iter().map(|database| database.file.get());
     for of in ids.filter_map(|id| tree.file(id)) {
         let path = CString::new(of.path.as_slice()).unwrap_or_default();
-        let keeps_number = file::status_of_path(&path, false).is_ok_and(|status| {
-            let is_same = identity::compare(of, &status, CaptureMode::Frozen).is_none();
+        let is_same_inode = |status: &Status| {
+            let is_same = identity::compare(of, status, CaptureMode::Frozen).is_none();
             // If the source is the file server, the file may have changed since the survey.
             status.inode == of.file.inode.get() && (is_same || is_elsewhere(&path))
-        });
-        if !keeps_number {
-            report.add(&destination::SQLITE_INODE, of.display());
-        }
+        };
+        let is_replaced = plan.judged.contains(&of.id()) || tree.homefs.serves(&of.path);
+        let obstacle = match file::status_of_path(&path, false) {
+            Ok(status) if is_replaced || !is_same_inode(&status) => &destination::SQLITE_INODE,
+            Ok(status) if status.device == of.file.device.get() => continue,
+            // It is too late to close the database, and its connections go on working.
+            Ok(_) if is_checkpoint => &destination::SQLITE_DEVICE,
+            _ => &destination::SQLITE_INODE,
+        };
+        report.add(obstacle, of.display());
     }
 }
 
@@ -233,7 +281,7 @@ pub(crate) fn restore<'a>(
         let holder = uses.descriptors(stored.file).first().ok_or_else(invalid)?;
         let table = vessel(holder.place)?.through(holder.tid)?;
         let status = process::pidfd_getfd(table.pidfd(), holder.fd())
-            .and_then(|copy| file::status_of(copy.as_fd()))
+            .and_then(|copy| file::status_of_cached(copy.as_fd()))
             .map_err(VesselError::agent("inspect an SQLite database"))?;
         let index = tree.place_of(stored.pid).ok_or_else(invalid)?;
         // Any other address might be the stub's, which still has root's privileges.

@@ -78,6 +78,11 @@ impl HeldFile {
         file::status_of(self.0.as_fd())
     }
 
+    /// Like [`Self::status`], but asks no file server.
+    pub(crate) fn cached_status(&self) -> io::Result<Status> {
+        file::status_of_cached(self.0.as_fd())
+    }
+
     fn link(&self) -> String {
         procfs::path::fd(THREAD_SELF, self.0.as_raw_fd())
     }

@@ -4,16 +4,21 @@
 use crate::compat::elf;
 use crate::files::digests;
 use crate::files::digests::MTIME;
+use crate::files::manifest::is_elsewhere;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
+use crate::image::file_rules::Fingerprint;
 use crate::image::file_rules::Rule;
 use crate::image::filesync::FileBuild;
 use crate::image::tree::Tree;
+use pmig_sys::credentials::or_as_root;
 use pmig_sys::file::Status;
 use pmig_sys::file::RIGHTS;
+use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::ffi::CString;
 use std::fs::File;
 use std::io;
 
@@ -38,6 +43,10 @@ impl Difference {
 
 /// The mtime of a file whose data is not compared, because the restore of a checkpoint has done that.
 pub(crate) const ANY_MTIME: i64 = i64::MIN;
+
+const OTHER_CONTENTS: &str = "other contents, with the same size and mtime";
+/// The reason for not trusting a file for which [`has_same_contents`] has no answer.
+pub(crate) const UNVERIFIED: &str = "its contents could not be compared";
 
 /// The reason for refusing to open a file as root on behalf of a user.
 pub(crate) const OWNER_DIFFERS: &str =
@@ -133,7 +142,10 @@ pub(crate) fn differs_in(
         Some(Rule::DataAmongLogs) => CaptureMode::Frozen,
         _ => capture_mode,
     };
-    let difference = differs(open, tree.build(open.id()), status, capture_mode, &file)?;
+    let Some(difference) = differs(open, tree.build(open.id()), status, capture_mode, &file) else {
+        let is_other = has_same_contents(tree, open, status, file) == Some(false);
+        return is_other.then(|| Difference::Content(OTHER_CONTENTS.to_owned()));
+    };
     let size = open.file.size.get();
     let will_do = matches!(difference, Difference::Content(_))
         && match rule {
@@ -141,13 +153,73 @@ pub(crate) fn differs_in(
             // A mapping beyond the end of the file would raise `SIGBUS`.
             Some(Rule::HostCache) => status.size >= size,
             _ if status.size != size => false,
-            Some(Rule::Digest(digest)) => {
-                digests::of(status, file).is_ok_and(|here| here == *digest)
+            Some(Rule::Contents(fingerprint)) => {
+                !matters_as_inode(tree, open)
+                    && has_digest(tree, open, fingerprint, status, file) == Some(true)
             }
             // An equal copy of the data may have stayed in place.
             _ => data::is_replicated(tree, &open.path),
         };
     (!will_do).then_some(difference)
+}
+
+/// Returns whether the processes write or lock the file, so that no equal one with another mtime will do.
+fn matters_as_inode(tree: &Tree, open: &OpenFile) -> bool {
+    let is_used = |file: &OpenFile| file.is_writable() || file.has(open::LOCKED);
+    is_used(open)
+        || tree
+            .files
+            .iter()
+            .any(|file| file.object() == open.object() && is_used(file))
+}
+
+/// Returns whether a file with the source's size and mtime has its contents too, or `None` if nothing tells. Is true for any
+/// other file.
+pub(crate) fn has_same_contents(
+    tree: &Tree,
+    open: &OpenFile,
+    status: &Status,
+    file: impl Fn() -> io::Result<File>,
+) -> Option<bool> {
+    let Some(fingerprint) = file_rules::fingerprint(tree, open.id()) else {
+        return Some(true);
+    };
+    if content(open, status).is_some() || tree.homefs.serves(&open.path) {
+        return Some(true);
+    }
+    // No program can set a ctime, so an equal one is that of the same inode, or of its clone.
+    let has_ctime = fingerprint.ctime == (status.ctime_seconds, status.ctime_nanoseconds);
+    let is_shared = || {
+        fingerprint.is_shared
+            || CString::new(open.path.as_slice()).is_ok_and(|path| is_elsewhere(&path))
+    };
+    // A client may keep the times of a file while it caches writes, and sshfs makes up inode numbers.
+    let is_same_inode = has_ctime && !digests::may_have_fixed_ctime(status)
+        || (has_ctime || status.inode == open.file.inode.get()) && is_shared();
+    match is_same_inode {
+        true => Some(true),
+        false => has_digest(tree, open, fingerprint, status, file),
+    }
+}
+
+/// Returns `None` if one of the hosts cannot read its file.
+fn has_digest(
+    tree: &Tree,
+    open: &OpenFile,
+    fingerprint: &Fingerprint,
+    status: &Status,
+    file: impl Fn() -> io::Result<File>,
+) -> Option<bool> {
+    let expected = fingerprint.digest?;
+    // A daemon may have opened it before it dropped its privileges.
+    let read = || match tree.guest.is_none() && open.has(open::READ) {
+        true => or_as_root(&file),
+        false => file(),
+    };
+    let digest = digests::of(status, read);
+    let digest = digest
+        .inspect_err(|error| tracing::debug!(%error, file = open.display(), "cannot read a file"));
+    digest.ok().map(|digest| digest == expected)
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
@@ -177,7 +249,6 @@ fn content(open: &OpenFile, status: &Status) -> Option<Difference> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_wire::file::open;
     use zerocopy::FromZeros;
 
     fn regular(flags: u32) -> (OpenFile, Status) {

@@ -119,6 +119,15 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
         {
             Verdict::Replaces(status, UNTRACED.to_owned())
         }
+        // The block deltas compare it. Any other such file is reported with those that are not offered.
+        None if (of.is_writable() || is_left())
+            && identity::has_same_contents(tree, of, &status, open).is_none() =>
+        {
+            match yields() {
+                true => refused(&destination::FILE_DIFFERS, identity::UNVERIFIED),
+                false => Verdict::Replaces(status, identity::UNVERIFIED.to_owned()),
+            }
+        }
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),
@@ -209,10 +218,6 @@ pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report)
         }
         if obstacle.refuses() {
             continue;
-        }
-        let mut group = offer.group.iter();
-        if group.any(|of| !uses.descriptors(of.id()).is_empty()) {
-            report.add(&destination::INODE_CHANGES, offer.first.display());
         }
         let (missing, last) = missing_ancestors(&offer.first.path);
         if let Some(odd) = missing.iter().find(|way| !described.contains(**way)) {

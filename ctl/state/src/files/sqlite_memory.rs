@@ -8,9 +8,12 @@
 //! sqlite3_vfs { …, zName at offset 24, … }        zName begins with "unix"
 //! unixInodeInfo { fileId { dev, ino }, … }        those of the database
 //! ```
+//!
+//! An earlier migration may have left the pair stale. Then `unixFile.zPath` must end with the name of the database.
 
 use crate::arch;
 use crate::image::process::Image;
+use pmig_host::paths::path_of;
 use pmig_sys::pagemap;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
@@ -18,6 +21,7 @@ use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -30,9 +34,20 @@ use zerocopy::IntoBytes;
 /// `st_dev` and `st_ino`.
 pub(super) type FileId = [u64; 2];
 
+/// A file that a file descriptor refers to.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted<'a> {
+    pub(super) id: FileId,
+    pub(super) path: &'a [u8],
+}
+
 const WORD: usize = size_of::<u64>();
 /// The pointers that precede `unixFile.h`.
 const POINTERS: usize = 3;
+/// The offset of `unixFile.zPath`.
+const FILE_PATH: u64 = 56;
+/// `MAX_PATHNAME`, and a NUL.
+const MAX_PATH: usize = 513;
 /// The offset of `sqlite3_vfs.zName`.
 const VFS_NAME: u64 = 24;
 /// The default of `vm.mmap_min_addr`.
@@ -86,31 +101,50 @@ impl<'a> Memory<'a> {
         Ok((count == size_of::<T>()).then_some(value))
     }
 
-    /// Returns the address of `id`, if there is a `unixFile` at `address` that has `fd` and points to it.
-    fn prove(&self, address: u64, fd: u32, id: FileId) -> io::Result<Option<u64>> {
+    /// Returns the address and the value of the pair, if there is a `unixFile` of `file` at `address` that has `fd`.
+    fn prove(&self, address: u64, fd: u32, file: Wanted<'_>) -> io::Result<Option<(u64, FileId)>> {
         let Some([_, vfs, inode, h]) = self.read::<[u64; POINTERS + 1]>(address)? else {
             return Ok(None);
         };
-        if h as u32 != fd || !Self::may_hold_id(self.image, inode) || self.read(inode)? != Some(id)
-        {
+        if h as u32 != fd || !Self::may_hold_id(self.image, inode) {
             return Ok(None);
         }
         let Some(name) = self.read::<u64>(vfs.wrapping_add(VFS_NAME))? else {
             return Ok(None);
         };
-        Ok((self.read(name)? == Some(*b"unix")).then_some(inode))
+        let (Some(b"unix"), Some(id)) = (self.read(name)?.as_ref(), self.read(inode)?) else {
+            return Ok(None);
+        };
+        Ok((id == file.id || self.has_name(address, file.path)?).then_some((inode, id)))
+    }
+
+    /// Returns whether the `unixFile` at `address` was opened by the last component of `path`.
+    fn has_name(&self, address: u64, path: &[u8]) -> io::Result<bool> {
+        let Some(pointer) = self.read::<u64>(address.wrapping_add(FILE_PATH))? else {
+            return Ok(false);
+        };
+        let mut bytes = [0; MAX_PATH];
+        let count = self.fill(pointer, &mut bytes)?;
+        Ok(
+            CStr::from_bytes_until_nul(&bytes[..count]).is_ok_and(|opened| {
+                path_of(opened.to_bytes()).file_name() == path_of(path).file_name()
+            }),
+        )
     }
 
     /// Returns the pairs of the files `fds` whose `unixFile` is where an earlier search has found it.
     pub(super) fn known_ids(
         &self,
-        fds: &BTreeMap<u32, FileId>,
+        fds: &BTreeMap<u32, Wanted<'_>>,
     ) -> io::Result<BTreeMap<u64, FileId>> {
         let mut found = BTreeMap::new();
-        for (fd, id) in fds {
+        for (fd, file) in fds {
             let hint = lock(&HINTS).get(&(self.image.host_pid(), *fd)).copied();
             if let Some(address) = hint {
-                found.extend(self.prove(address, *fd, *id)?.map(|address| (address, *id)));
+                found.extend(
+                    self.prove(address, *fd, *file)?
+                        .map(|(address, _)| (address, file.id)),
+                );
             }
         }
         Ok(found)
@@ -119,7 +153,7 @@ impl<'a> Memory<'a> {
     /// Searches the anonymous pages for the pairs of the files `fds`, until each file has one.
     pub(super) fn search_ids(
         &self,
-        fds: &BTreeMap<u32, FileId>,
+        fds: &BTreeMap<u32, Wanted<'_>>,
     ) -> io::Result<BTreeMap<u64, FileId>> {
         let (mut missing, mut found) = (fds.clone(), BTreeMap::new());
         let highest = fds.keys().max().copied().unwrap_or(0);
@@ -141,15 +175,15 @@ impl<'a> Memory<'a> {
                 {
                     continue;
                 }
-                let Some(id) = missing.get(&fd).copied() else {
+                let Some(file) = missing.get(&fd).copied() else {
                     continue;
                 };
                 let address =
                     (range.start + (index * WORD) as u64).wrapping_sub((POINTERS * WORD) as u64);
-                if let Some(stored) = self.prove(address, fd, id)? {
-                    found.insert(stored, id);
-                    // All connections of a process share the pair.
-                    missing.retain(|_, other| *other != id);
+                if let Some((stored, id)) = self.prove(address, fd, file)? {
+                    found.insert(stored, file.id);
+                    // All connections of a process share the pair, unless it is stale.
+                    missing.retain(|other_fd, other| *other_fd != fd && other.id != id);
                     self.remember(fd, address);
                 }
             }

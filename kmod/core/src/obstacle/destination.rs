@@ -17,9 +17,9 @@ obstacles! {
     USER_PLACE, Refusal, Destination, "O18", "user-place",
         "you have no permission to open, create or replace {object} on the destination",
         "compare its owner and mode on both hosts, or have root migrate the process";
-    USER_LIMITS, Note, Destination, "O18", "user-limits",
-        "the process is capped at its user's limits on the destination: {object}",
-        "nothing to do unless it needs more: see limits.conf(5) and the user's slice on the destination";
+    USER_LIMITS, Risk, Destination, "O18", "user-limits",
+        "its user has a lower limit on the destination, at which the process would fail or be killed: {object}",
+        "raise it there in limits.conf(5), or lower that of the process with prlimit(1)";
     OVER_LIMIT, Refusal, Destination, "O18", "over-limit",
         "the migration exceeds a limit that the destination sets for this host: {object}",
         "migrate less at once, or raise the limit in /etc/pmig/pmig.toml on the destination";
@@ -47,10 +47,7 @@ obstacles! {
         "let it continue, and try again";
     KERNEL_OLDER, Note, Both, "O21", "kernel-older",
         "the destination's kernel lacks {object}",
-        "nothing to do unless the program calls for that later; a process with such state is refused";
-    RING_TIMEOUTS, Note, Destination, "O21", "ring-timeouts",
-        "absolute timeouts that the program submits to io_uring there will be off by the difference of the uptimes",
-        "nothing to do unless it submits any; Linux 7.1 and later are not affected";
+        "nothing to do: a process with such state is refused";
     KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
         "the destination's kernel lacks a feature that the process uses: {object}",
         "choose a host with the same or a newer kernel";
@@ -68,12 +65,9 @@ obstacles! {
         "if a signal handler is the cause, try again; otherwise choose a host with the same XSAVE features (XCR0)";
     CPU_OLDER, Note, Both, "O15", "cpu-older",
         "the destination's CPU lacks {object}: only processes whose code does not use that can migrate there",
-        "nothing to do unless a process loads such code later";
-    CPU_VENDOR, Note, Both, "O15", "cpu-vendor",
-        "the two hosts have different CPU models: {object}",
-        "nothing to do: only the CPU features that the process uses matter";
+        "nothing to do: a process whose code uses that is refused";
     CLOCK_SKEW, Note, Both, "T7", "clock-skew",
-        "the clocks of the two hosts differ by {object}: the process will see CLOCK_REALTIME jump",
+        "the clocks of the two hosts differ by {object}",
         "synchronize both hosts with NTP (chrony, systemd-timesyncd)";
 
     // The destination host.
@@ -134,9 +128,6 @@ obstacles! {
     SELINUX_DIFFERS, Refusal, Destination, "T17", "selinux-differs",
         "SELinux differs between the hosts: {object}",
         "load the same policy on both, with pmig's module (semodule -i /usr/share/pmig/pmig.cil); restart pmig-agent";
-    SELINUX_UNLABELLED, Note, Destination, "T17", "selinux-unlabelled",
-        "it has no SELinux context, and gets the unconfined one of the destination's agent",
-        "nothing to do: it was not confined on the source either";
     NUMA_NODE_MISSING, Refusal, Destination, "M9", "numa-node-missing",
         "the destination lacks a node of a NUMA memory policy: {object}",
         "choose a host with the same NUMA nodes, or run the program without numactl and mbind";
@@ -154,7 +145,7 @@ obstacles! {
         "start the process without that privilege, or choose a host whose agent runs with it";
     AGENT_CONFINED, Note, Destination, "T17", "agent-confined",
         "the process inherits the sandbox of the destination's agent: {object}",
-        "nothing to do unless it runs programs that gain privileges, such as sudo";
+        "that is the policy of the destination: see the drop-ins of its pmig-agent.service";
     MAPPING_LIMIT, Refusal, Destination, "M1", "mapping-limit",
         "the process has more memory mappings than the destination allows: {object}",
         "raise the sysctl vm.max_map_count on the destination";
@@ -205,6 +196,12 @@ obstacles! {
     FILE_KEPT, Risk, Destination, "F2", "file-kept",
         "{object} cannot be copied, so the program would find the destination's",
         "compare the two; --copy-files=replace or restore --overwrite replaces it";
+    FILE_UNVERIFIED, Risk, Destination, "F1", "file-unverified",
+        "{object} has the same size and mtime on the destination, but is too large or too busy to compare",
+        "compare the two with b3sum or sha256sum, or put the file on a file system that both hosts mount";
+    SQLITE_DEVICE, Risk, Destination, "F2", "sqlite-device",
+        "the SQLite database {object} has another device number: a second connection of the job could corrupt it",
+        "restore the job where it was saved, unless it never opens the database twice at a time";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
         "{object} is an SQLite database whose inode number pmig cannot find in the memory of the program",
         "migrate the program while the database is closed";
@@ -214,8 +211,8 @@ obstacles! {
     FILE_REWOUND, Note, Destination, "O5", "file-rewound",
         "{object} is put back to the checkpoint",
         "--keep-logs appends to a log as it is";
-    FILE_APPENDED, Note, Destination, "O5", "file-appended",
-        "{object} has grown, perhaps by others: the job appends to it, and may repeat its last lines",
+    FILE_APPENDED, Risk, Destination, "O5", "file-appended",
+        "{object} has grown since the checkpoint, so the job may append its last lines a second time",
         "if only the job writes it, restore with --overwrite";
     FILE_UNSAVED, Risk, Destination, "O5", "file-unsaved",
         "{object} has changed since the checkpoint, which does not contain it",
@@ -316,9 +313,6 @@ obstacles! {
     UNIX_NAME_TAKEN, Refusal, Destination, "F6", "unix-name-taken",
         "the unix socket name {object} is in use on the destination",
         "stop the program that has bound it on the destination (see ss -xap)";
-    INODE_CHANGES, Note, Both, "F2", "inode-changes",
-        "{object} has a different inode number on the destination",
-        "nothing to do unless the program compares inode numbers";
     PORT_TAKEN, Refusal, Destination, "F7", "port-taken",
         "another program on the destination uses the port {object}",
         "stop that program, or choose another host";

@@ -199,8 +199,8 @@ obstacles! {
     TIE_SEVERED, Note, Source, "O5", "tie-severed",
         "{object} is not saved: the restored job finds it closed",
         "checkpoint both ends together";
-    ORPHAN_STAYS, Note, Source, "F1", "orphan-stays",
-        "{object} is an orphan that shares a standard stream with the job, and is neither saved nor stopped",
+    ORPHAN_STAYS, Risk, Source, "F1", "orphan-stays",
+        "{object} is an orphan that has a standard stream of the job, and would be neither saved nor stopped",
         "if it belongs to the job, end it, or checkpoint a cgroup that has both";
     MEMBER_ADDED, Note, Source, "F1", "member-added",
         "{object} moves too",
@@ -258,15 +258,15 @@ obstacles! {
     LANDLOCK_SIGIO, Refusal, Source, "T17", "landlock-sigio",
         "a Landlock scope limits which processes get SIGIO from {object}",
         "make the process itself the owner of the file (F_SETOWN), or close the file";
-    SETTING_STAYS, Note, Source, "T17", "setting-stays",
-        "{object} is not restored on the destination",
-        "set it again on the destination if it is needed";
+    SETTING_STAYS, Risk, Source, "T17", "setting-stays",
+        "{object} would not be restored on the destination",
+        "start the process without that setting";
     KEYRINGS, Refusal, Source, "T17", "keyrings",
         "{object} has keys in a thread or process keyring, or a keyring that its threads share",
         "keys cannot be migrated; revoke them with keyctl, or start it with KeyringMode=inherit";
-    SESSION_KEYRING, Note, Source, "T17", "session-keyring",
-        "the session keyring of {object} is not migrated",
-        "nothing to do unless it uses keys of its login session (Kerberos, encrypted directories)";
+    SESSION_KEYRING, Risk, Source, "T17", "session-keyring",
+        "{object} has its Kerberos tickets in a kernel keyring, which stays on this host",
+        "start it with a credential cache in a file (KRB5CCNAME=FILE:PATH)";
     SCHED_SPECIAL, Refusal, Source, "T15", "scheduling-class",
         "{object} uses the sched_ext scheduling class",
         "give it a normal or real-time policy with chrt";
@@ -361,9 +361,9 @@ obstacles! {
     SYSV_LARGE, Refusal, Source, "M5", "sysv-too-large",
         "{object} has more than 4096 semaphores, or more than 256 MiB of messages",
         "objects of this size cannot be migrated";
-    SYSV_UNUSED, Note, Source, "M5", "sysv-unused-stays",
-        "{object} has never been used and stays on this host",
-        "nothing to do unless the program will use it; the kernel does not record which process created it";
+    SYSV_UNUSED, Risk, Source, "M5", "sysv-unused-stays",
+        "{object} may be the program's, but has never been used, and would stay on this host",
+        "try again when it has been used, or remove it with ipcrm if no program needs it";
 
     // File descriptors and files, by kind.
     FIFO_OUTSIDE, Refusal, Source, "F5", "fifo-outside",

@@ -124,7 +124,7 @@ pub(crate) fn prepare(is_init: bool) {
         // These guests test that such state is restored, beside the harness's own files. Stock servers accept no risk.
         std::env::set_var(
             "PMIG_ACCEPT",
-            "copy-incomplete,directory-stays,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves",
+            "copy-incomplete,directory-stays,file-appended,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves",
         );
         mount_one("shared", "/shared", "virtiofs", MsFlags::empty(), "");
     }

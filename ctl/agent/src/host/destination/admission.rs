@@ -11,6 +11,7 @@ use crate::host::destination::workload;
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
 use crate::ties;
+use pmig_core::obstacle::destination::SQLITE_INODE;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
@@ -109,7 +110,9 @@ impl HostMachine {
             private_copies::restore::select(&mut tree);
             findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
-            findings.retain(|one| !tree.homefs.serves(one.object.as_bytes()));
+            findings.retain(|finding| {
+                finding.code == SQLITE_INODE.code || !tree.homefs.serves(finding.object.as_bytes())
+            });
             // Nor do they beneath mounts that are yet to come. The check has allowed for the data.
             findings.retain(|finding| {
                 let path = finding

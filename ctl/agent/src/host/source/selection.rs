@@ -31,6 +31,7 @@ use pmig_runtime::systemd::triggers;
 use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
 use pmig_state::files::chattr;
+use pmig_state::files::digests;
 use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
@@ -238,8 +239,11 @@ impl HostMachine {
             if let Some(mut forwarding) = forwarding {
                 selector.found.extend(forwarding.lift(&mut tree, false)?);
             }
-            drop((view, still.take()));
-            selector.found.extend(lost_filters(&tree));
+            drop(still.take());
+            digests::describe(&mut tree, CaptureMode::Running)
+                .map_err(failure(FailureCode::CaptureFailed))?;
+            drop(view);
+selector.found.extend(lost_filters(&tree));
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();

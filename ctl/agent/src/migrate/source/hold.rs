@@ -9,6 +9,7 @@ use crate::migrate::source::admit::refusal;
 use crate::migrate::source::SourceRun;
 use crate::migrate::source::Tuning;
 use crate::plan::Plan;
+use crate::retry;
 use crate::risks;
 use indicatif::HumanBytes;
 use pmig_core::phase::Phase;
@@ -118,6 +119,10 @@ impl SourceRun<'_> {
         let (cancel, downtime) = (self.cancel, plan.request.max_downtime);
         let freeze = Freeze {
             deadline: self.freeze_deadline(plan),
+            listing_limit: match plan.home().is_drain() {
+                true => retry::DRAIN_LISTING_LIMIT,
+                false => retry::LISTING_LIMIT,
+            },
             cancel,
             leaves_behind: tuning.strategy.leaves_behind,
             judge: &judge,

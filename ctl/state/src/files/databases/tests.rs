@@ -2,9 +2,8 @@
 //! Tests with the SQLite of Python.
 
 use super::*;
-use crate::files::manifest;
 use crate::restorer::testing;
-use pmig_proto::CopyMode;
+use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use std::fs;
 use std::fs::File;
@@ -76,7 +75,6 @@ impl Python {
         let access = open::READ | open::WRITE;
         let id = testing::add_file(&mut tree, FileKind::Regular, &self.database, access);
         testing::add_descriptor(&mut tree, 3, id, 0);
-        manifest::describe(&mut tree, CopyMode::Update, CaptureMode::Running).expect("a manifest");
         describe(&mut tree, CaptureMode::Running).expect("a survey");
         Ok(tree)
     }
@@ -123,19 +121,74 @@ fn a_copied_database_works_once_its_stored_id_is_replaced() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
-    let python = Python::start(
-        "db = connect(); db.execute('create table t(n)'); db.close(); \
-         import array; fd = os.open('test.db', os.O_RDWR); status = os.fstat(fd); \
-         pair = array.array('Q', [status.st_dev, status.st_ino, 0, 0]); \
-         decoy = array.array('Q', 3 * [pair.buffer_info()[0]] + [fd])",
-    )?;
+fn a_pair_that_an_earlier_migration_has_left_stale_is_found() -> io::Result<()> {
+    let mut python = Python::start("db = connect(); db.execute('pragma journal_mode=wal')")?;
+    let address = stored_ids(&python.survey()?)[0].address;
+    python.replace_database()?;
     let tree = python.survey()?;
-    assert_eq!((stored_ids(&tree), tree.databases.len()), (&[][..], 1));
-    fs::remove_file(&python.database)?;
+    assert_eq!(
+        (stored_ids(&tree)[0].address, tree.databases.len()),
+        (address, 0)
+    );
+    Ok(())
+}
+
+const ENCRYPT: &str = "os.pwrite(3, os.urandom(4096), 0)";
+
+#[test]
+#[ignore = "needs root"]
+fn an_encrypted_database_is_found() -> io::Result<()> {
+    let python = Python::start(&format!(
+        "db = connect(); db.execute('create table t(n)'); {ENCRYPT}"
+    ))?;
+    assert_eq!(stored_ids(&python.survey()?).len(), 1);
+    Ok(())
+}
+
+fn codes(tree: &Tree, is_checkpoint: bool) -> String {
     let mut report = Report::default();
-    check(&tree, &mut report);
-    assert_eq!(report.0[0].code, "sqlite-inode");
+    check(tree, &Plan::default(), is_checkpoint, &mut report);
+    report.0.iter().map(|finding| finding.code).collect()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
+    for journal in ["delete", "wal"] {
+        let mut python = Python::start(&format!(
+            "db = connect(); db.executescript('pragma journal_mode={journal}; create table t(n)'); db.close(); \
+             import array; fd = os.open('test.db', os.O_RDWR); status = os.fstat(fd); \
+             pair = array.array('Q', [status.st_dev, status.st_ino, 0, 0]); \
+             decoy = array.array('Q', 3 * [pair.buffer_info()[0]] + [fd])",
+        ))?;
+        let tree = python.survey()?;
+        assert_eq!(
+            (stored_ids(&tree), codes(&tree, false).as_str()),
+            (&[][..], "")
+        );
+
+        // Random data is a database only beside a write-ahead log.
+        assert_eq!(python.run(ENCRYPT)?, "ok");
+        let mut encrypted = python.survey()?;
+        assert_eq!(encrypted.databases.len(), 0);
+        testing::add_file(
+            &mut encrypted,
+            FileKind::Regular,
+            &python.database.with_extension("db-wal"),
+            0,
+        );
+        describe(&mut encrypted, CaptureMode::Running).expect("a survey");
+        assert_eq!(codes(&encrypted, false), "");
+
+        // As on another client of a network file system.
+        encrypted.files[0].file.device += 1;
+        assert_eq!(
+            [false, true].map(|is_checkpoint| codes(&encrypted, is_checkpoint)),
+            ["sqlite-inode", "sqlite-device"]
+        );
+        fs::remove_file(&python.database)?;
+        assert_eq!(codes(&tree, true), "sqlite-inode");
+    }
     Ok(())
 }
 

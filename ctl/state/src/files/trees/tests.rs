@@ -83,7 +83,7 @@ fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
 #[test]
 fn a_copy_that_lacks_what_a_program_could_use_is_a_risk() -> std::io::Result<()> {
     let root = tempfile::tempdir()?;
-    let mut options = MigrateOptions::default();
+    let mut options = SurveyOptions::default();
     options.copy_dirs.push(root.path().into());
     let risk = |is_checkpoint| {
         let mut tree = Tree::from(Image::empty(std::process::id()));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of the AppArmor labels of threads, open files and sockets.
 
+use crate::image::apparmor::Compilation;
 use crate::image::apparmor::Labels;
 use crate::image::apparmor::ProfileImage;
 use crate::image::error::ImageError;
@@ -23,6 +24,7 @@ use pmig_wire::record::Payload;
 use pmig_wire::record::Record;
 use std::collections::HashSet;
 use zerocopy::little_endian::U32;
+use zerocopy::FromBytes;
 
 fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), ImageError> {
     record.parse().map_err(ImageError::Decode)
@@ -36,10 +38,20 @@ pub(crate) fn take(labels: &mut Labels, record: &Record<'_>) -> Result<(), Image
             labels.files.push(*parse(record)?.0);
         }
         Kind::Profile if labels.profiles.len() < MAX_LABELS => {
-            let (profile, name) = parse::<Profile>(record)?;
+            let (profile, tail) = parse::<Profile>(record)?;
+            let mut parts = tail.splitn(2, |byte| *byte == 0);
+            let name = parts.next().unwrap_or_default();
+            let Ok(digests) = parts
+                .next()
+                .map(<[[u8; 32]; 2]>::read_from_bytes)
+                .transpose()
+            else {
+                return invalid(kind, 0, "it has no digests after its name");
+            };
             labels.profiles.push(ProfileImage {
                 profile: *profile,
                 name: name.to_vec(),
+                compilation: digests.map(|[kernel, text]| Compilation { kernel, text }),
             });
         }
         Kind::Label if labels.names.len() < MAX_LABELS => {
@@ -67,7 +79,13 @@ pub(crate) fn encode(labels: &Labels, buffer: &mut Buffer) {
         buffer.record(one, &[]);
     }
     for one in &labels.profiles {
-        buffer.record(&one.profile, &one.name);
+        match &one.compilation {
+            Some(digests) => buffer.record(
+                &one.profile,
+                &[&one.name[..], &[0], &digests.kernel, &digests.text].concat(),
+            ),
+            None => buffer.record(&one.profile, &one.name),
+        }
     }
 }
 
@@ -184,7 +202,13 @@ mod tests {
         let mut profile = Profile::new_zeroed();
         profile.mode.set(Mode::Enforce as u32);
         let name = b"web".to_vec();
-        tree.labels.profiles.push(ProfileImage { profile, name });
+        for compilation in [None, Some(Compilation::default())] {
+            tree.labels.profiles.push(ProfileImage {
+                profile,
+                name: name.clone(),
+                compilation,
+            });
+        }
         tree
     }
 

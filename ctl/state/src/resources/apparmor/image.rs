@@ -22,4 +22,15 @@ pub struct ProfileImage {
     pub profile: Profile,
     /// Its name.
     pub name: Vec<u8>,
+    /// Earlier checkpoints lack it.
+    pub compilation: Option<Compilation>,
+}
+
+/// What a profile was compiled for and from, as digests. In a record it follows the name and a NUL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Compilation {
+    /// The build of the kernel.
+    pub kernel: [u8; 32],
+    /// The source text; zeros if no file has it, as for the profiles that container engines generate.
+    pub text: [u8; 32],
 }

@@ -10,3 +10,4 @@ pub mod codec;
 pub mod resource;
 pub mod restore;
 pub mod securityfs;
+mod source_text;

@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for AppArmor labels.
 
 use crate::engine::prelude::*;
+use crate::error::io;
 use crate::resources::apparmor;
 
 pub(crate) struct ApparmorResource;
@@ -24,8 +25,8 @@ impl Resource for ApparmorResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             CaptureEnvironment(|tree, capture| {
-                apparmor::capture::describe(tree, capture.mode);
-                Ok(())
+                apparmor::capture::describe(tree, capture.mode)
+                    .map_err(io("read the AppArmor profiles"))
             }),
             CheckHost(|tree, check| apparmor::restore::check(tree, &mut check.report)),
             RestoreInstalled(|tree, restore| {

@@ -3,8 +3,10 @@
 //! and the open files that the agent passes to it.
 
 use crate::engine::fdstore::FdStore;
+use crate::image::apparmor::Compilation;
 use crate::image::tree::Tree;
 use crate::resources::apparmor::securityfs;
+use crate::resources::apparmor::source_text;
 use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
@@ -42,11 +44,19 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
                 report.add(&destination::APPARMOR_MODE, object);
             }
             _ if hashes.get(&name).copied().unwrap_or_default() != there.profile.hash => {
-                report.add(&destination::APPARMOR_DIFFERS, name);
+                let here = report.checked("the AppArmor profiles", source_text::compilation(&name));
+                if here.is_some_and(|here| has_other_rules(&here, there.compilation.as_ref())) {
+                    report.add(&destination::APPARMOR_DIFFERS, name);
+                }
             }
             _ => {}
         }
     }
+}
+
+/// Judges two different compilations of a profile. Each kernel gets its own, so between two only the texts can tell.
+fn has_other_rules(here: &Compilation, there: Option<&Compilation>) -> bool {
+    there.is_none_or(|there| here.kernel == there.kernel || here.text != there.text)
 }
 
 /// Duplicates the labelled open files from the restore helper, keyed by ID.
@@ -65,4 +75,27 @@ pub(crate) fn reach(
         all.insert(one.file.get(), file);
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn between_two_kernels_the_source_text_decides() {
+        let compilation = |kernel, text| Compilation {
+            kernel: [kernel; 32],
+            text: [text; 32],
+        };
+        let others = [
+            compilation(1, 1),
+            compilation(2, 1),
+            compilation(2, 2),
+            compilation(2, 0),
+        ];
+        assert_eq!(
+            others.map(|there| has_other_rules(&compilation(1, 1), Some(&there))),
+            [true, false, true, true]
+        );
+    }
 }

@@ -3,7 +3,6 @@
 
 use crate::error::io;
 use crate::error::CaptureError;
-use crate::files::digests;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::manifest::is_elsewhere;
@@ -24,7 +23,6 @@ use pmig_wire::file::FileKind;
 use pmig_wire::mount::MountSource;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::io::Read;
@@ -48,18 +46,10 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
         LazyCell::new(|| tree.uses()),
         LazyCell::new(|| held::places(tree)),
     );
-    let written = LazyCell::new(|| {
-        let writable = tree.files.iter().filter(|of| of.is_writable());
-        writable.map(OpenFile::object).collect::<HashSet<_>>()
-    });
     let choose = |of: &OpenFile| -> io::Result<Option<Rule>> {
         let hold = || held::hold(tree, &uses, &places, of);
         if of.kind() == FileKind::Directory {
-            // The position in a served directory is the home node's own.
-            let has_position = of.file.position.get() != 0
-                && !of.has(open::UNLINKED)
-                && !tree.homefs.serves(&of.path);
-            return match has_position && mode == CaptureMode::Frozen {
+            return match listing::has_position(tree, of) && mode == CaptureMode::Frozen {
                 true => listing::capture(tree, &uses, of, &hold()?).map(Some),
                 false => Ok(None),
             };
@@ -84,10 +74,7 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
                 return log_rule(&uses, of, &HeldFile::at(path_of(&of.path))?);
             }
         }
-        if !digests::may_be_known(of) || written.contains(&of.object()) {
-            return Ok(None);
-        }
-        Ok(digests::known(&hold()?.status()?).map(Rule::Digest))
+        Ok(None)
     };
     let mut rules = BTreeMap::new();
     for of in &tree.files {

@@ -40,8 +40,8 @@ pub(crate) enum Rule {
     DataAmongLogs,
     /// A name service cache. The process gets the destination's.
     HostCache,
-    /// Any file with this BLAKE3 digest will do.
-    Digest([u8; 32]),
+    /// A file for which equal size and mtime are not enough.
+    Contents(Fingerprint),
     /// A directory that has been read to its end, which has another position on each file system.
     Listed,
     /// A directory that has been read in part, and whose entries will have another order. It is refused.
@@ -50,6 +50,18 @@ pub(crate) enum Rule {
     Listing(Listing),
     /// A directory of a network file system, whose positions are valid on all its clients.
     SharedPosition,
+    /// A directory of a checkpoint that has only the position, which is valid in the directory with this inode number.
+    Cookie(u64),
+}
+
+/// What tells whether another host has the contents of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Fingerprint {
+    pub(crate) ctime: (i64, u32),
+    /// Whether the file is on a network file system.
+    pub(crate) is_shared: bool,
+    /// Its BLAKE3 digest, if it has been read.
+    pub(crate) digest: Option<[u8; 32]>,
 }
 
 /// The hashes of the names in a directory, before and after a position. They may take several records.
@@ -135,6 +147,13 @@ impl FileRules {
 /// Returns the rule for open file `id`.
 pub(crate) fn rule(tree: &Tree, id: u32) -> Option<&Rule> {
     tree.parts.get::<FileRules>()?.by_file.get(&id)
+}
+
+pub(crate) fn fingerprint(tree: &Tree, id: u32) -> Option<&Fingerprint> {
+    match rule(tree, id)? {
+        Rule::Contents(fingerprint) => Some(fingerprint),
+        _ => None,
+    }
 }
 
 pub(crate) fn is_log(tree: &Tree, id: u32) -> bool {

@@ -5,6 +5,8 @@
 //! own directory has those and none of the others. There is one at the end of any directory, and everywhere in the same one.
 //! A visitor finds one in /usr and /etc too, because they list the home node's names in its order. Elsewhere the freeze is
 //! repeated until no process is in the middle of a listing, which may be only because the freeze has cut a `getdents` short.
+//!
+//! A cookie that a program has kept from `telldir` is a number like any other in its memory, and cannot be translated.
 
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::prelude::Check;
@@ -15,6 +17,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::file_rules::rule;
+use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Listing;
 use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
@@ -28,6 +31,8 @@ use pmig_host::file_systems::SHARED;
 use pmig_host::found::Found;
 use pmig_sys::file;
 use pmig_sys::process;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io;
@@ -39,6 +44,8 @@ use std::os::fd::AsFd;
 const MAX_NAMES: usize = 1 << 20;
 /// `XFS_DIR2_MAX_DATAPTR`. XFS has no cookie for the end, so an entry that is created later would follow the last one's.
 const XFS_END: u64 = 0xffff_ffff;
+/// The positions at the end of a directory on ext4, Btrfs and tmpfs.
+const ENDS: [u64; 2] = [i32::MAX as u64, i64::MAX as u64];
 
 /// Returns the hash of each name from `position` on, and the position after it. Stops once it has more than `most`.
 fn entries(directory: &File, mut position: u64, most: usize) -> io::Result<Vec<(u64, u64)>> {
@@ -70,6 +77,29 @@ fn names(mut directory: &File, start: u64, most: usize, position: u64) -> io::Re
 
 fn is_shared(kind: FsType) -> bool {
     SHARED.contains(&(kind.0 as u64))
+}
+
+/// Returns whether the file is a directory whose position needs a rule. That in a served one is the home node's own.
+pub(super) fn has_position(tree: &Tree, file: &OpenFile) -> bool {
+    file.kind() == FileKind::Directory
+        && file.file.position.get() != 0
+        && !file.has(open::UNLINKED)
+        && !tree.homefs.serves(&file.path)
+}
+
+/// Gives rules to the directories of a checkpoint that has recorded only their positions.
+pub fn add_missing_rules(tree: &mut Tree) {
+    let bare = tree
+        .files
+        .iter()
+        .filter(|file| has_position(tree, file) && rule(tree, file.id()).is_none());
+    let rules = Vec::from_iter(
+        bare.map(|file| match ENDS.contains(&file.file.position.get()) {
+            true => (file.id(), Rule::Listed),
+            false => (file.id(), Rule::Cookie(file.file.inode.get())),
+        }),
+    );
+    tree.parts.get_mut::<FileRules>().by_file.extend(rules);
 }
 
 /// Returns the rule for a directory of frozen processes that is not at its start.
@@ -146,7 +176,11 @@ pub fn refusals(tree: &Tree, is_strict: bool) -> Vec<Found> {
 pub(crate) fn is_position(rule: &Rule) -> bool {
     matches!(
         rule,
-        Rule::Listed | Rule::PartlyListed | Rule::Listing(_) | Rule::SharedPosition
+        Rule::Listed
+            | Rule::PartlyListed
+            | Rule::Listing(_)
+            | Rule::SharedPosition
+            | Rule::Cookie(_)
     )
 }
 
@@ -155,6 +189,14 @@ pub(super) fn locate(mut directory: &File, rule: &Rule, position: u64) -> io::Re
     let kind = statfs::fstatfs(directory)?.filesystem_type();
     Ok(match rule {
         Rule::SharedPosition => is_shared(kind).then_some(position),
+        Rule::Cookie(inode) if file::status_of(directory.as_fd())?.inode == *inode => {
+            // Another ext4 may have that inode number too, but hashes the names otherwise.
+            let is_valid = is_shared(kind)
+                || entries(directory, 0, usize::MAX)?
+                    .iter()
+                    .any(|(_, next)| *next == position);
+            is_valid.then_some(position)
+        }
         Rule::Listed if kind == statfs::XFS_SUPER_MAGIC => Some(XFS_END),
         Rule::Listed => {
             entries(directory, 0, usize::MAX)?;
@@ -176,7 +218,9 @@ pub(super) fn locate(mut directory: &File, rule: &Rule, position: u64) -> io::Re
 /// Refuses the directories in which this host has no such position.
 pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
     for of in &tree.files {
-        let Some(rule @ (Rule::Listing(_) | Rule::SharedPosition)) = rule(tree, of.id()) else {
+        let Some(rule @ (Rule::Listing(_) | Rule::SharedPosition | Rule::Cookie(_))) =
+            rule(tree, of.id())
+        else {
             continue;
         };
         let found = plan::look(&of.path).and_then(|own| locate(&own, rule, of.file.position.get()));

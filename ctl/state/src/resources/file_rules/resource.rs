@@ -4,6 +4,7 @@
 use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
 use crate::error::io;
+use crate::files::digests;
 use crate::image::data;
 use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Rule;
@@ -18,7 +19,6 @@ use crate::resources::file_rules::runtime_files::PidFiles;
 use crate::resources::file_rules::shared_memory::SharedMemory;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
-use pmig_wire::file::open;
 use pmig_wire::filesync::FileRule;
 
 const MAX_BYTES: usize = 64 << 20;
@@ -107,12 +107,7 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
     let is_workload = data::root_workload(tree).is_some();
     for (id, rule) in &rules.by_file {
         let fits = tree.file(*id).is_some_and(|of| match rule {
-            Rule::Digest(_) => {
-                of.can_be_offered()
-                    && !of.is_writable()
-                    && of.has(open::READ)
-                    && !of.has(open::PATH)
-            }
+            Rule::Contents(_) => of.can_be_offered() && digests::is_accessed(of),
             Rule::HostCache => of.can_be_offered() && !of.is_writable(),
             _ if listing::is_position(rule) => of.kind() == FileKind::Directory,
             _ => is_workload && of.can_be_offered(),

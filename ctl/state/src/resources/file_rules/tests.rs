@@ -9,6 +9,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::capture_mode::CaptureMode::Frozen;
 use crate::image::capture_mode::CaptureMode::Running;
 use crate::image::data;
+use crate::image::file_rules::fingerprint;
 use crate::image::file_rules::rule;
 use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Rule;
@@ -177,16 +178,117 @@ fn content_decides_about_a_file_with_another_mtime() -> TestResult {
     let mut tree = testing::image(std::process::id());
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
     tree.files[0].file.mtime_seconds.set(1);
-    capture::describe(&mut tree, Running)?;
     assert_eq!(refusals(&tree, Running, None), ["file-differs"]);
-    digests::read(&tree, &[&*tree.files[0].display()].into());
-    capture::describe(&mut tree, Frozen)?;
+    digests::describe(&mut tree, Running)?;
     assert_eq!(refusals(&tree, Frozen, None), [""; 0]);
     fs::write(&path, "else")?;
-    let mut changed = tree.clone();
-    capture::describe(&mut changed, Frozen)?;
-    assert_eq!(rule(&changed, 1), None);
     assert_eq!(refusals(&tree, Frozen, None), ["file-differs"]);
+    Ok(())
+}
+
+/// Puts a new file at `path` that has the mtime of an archive. Its ctime differs from that of the file before it.
+fn unpack(path: &Path, text: &str, size: u64) -> TestResult {
+    let ctime = |found: fs::Metadata| (found.ctime(), found.ctime_nsec());
+    let (before, new) = (
+        fs::metadata(path).ok().map(ctime),
+        path.with_extension("new"),
+    );
+    while fs::metadata(path).ok().map(ctime) == before {
+        let mut file = File::create(&new)?;
+        file.write_all(text.as_bytes())?;
+        file.set_len(size)?;
+        file.set_modified(UNIX_EPOCH)?;
+        fs::rename(&new, path)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn equal_size_and_mtime_do_not_make_the_same_file() -> TestResult {
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let (path, mut tree) = (
+        directory.path().join("input"),
+        testing::image(std::process::id()),
+    );
+    unpack(&path, "1.0.1", 5)?;
+    let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
+    digests::describe(&mut tree, Running)?;
+    unpack(&path, "1.0.1", 5)?;
+    assert_eq!(refusals(&tree, Running, None), [""; 0]);
+    unpack(&path, "1.0.2", 5)?;
+    assert_eq!(refusals(&tree, Running, None), ["file-differs"]);
+    for (mode, expected) in [
+        (CopyMode::Update, "file-newer"),
+        (CopyMode::Replace, "file-replaced"),
+    ] {
+        tree.contents.clear();
+        manifest::describe(&mut tree, mode, Running)?;
+        assert_eq!(refusals(&tree, Running, None), [expected]);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_file_that_was_not_read_is_trusted_only_as_the_same_inode() -> TestResult {
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    for (flags, offered) in [
+        (open::READ, "file-unverified"),
+        (open::WRITE, "file-replaced"),
+    ] {
+        let (path, mut tree) = (
+            directory.path().join("input"),
+            testing::image(std::process::id()),
+        );
+        let earlier = tree.clone();
+        unpack(&path, "", 2 << 30)?;
+        let _file = hold(&mut tree, FileKind::Regular, &path, flags)?;
+        digests::describe(&mut tree, Running)?;
+        assert_eq!(refusals(&tree, Running, None), [""; 0]);
+        unpack(&path, "", 2 << 30)?;
+        assert_eq!(refusals(&tree, Running, None), ["file-unverified"]);
+        assert_eq!(refusals(&tree, Frozen, Some(&tree)), [""; 0]);
+        assert_eq!(refusals(&tree, Frozen, Some(&earlier)), ["file-differs"]);
+        manifest::describe(&mut tree, CopyMode::Update, Running)?;
+        assert_eq!(refusals(&tree, Running, None), [offered]);
+    }
+    Ok(())
+}
+
+#[test]
+fn no_digest_stands_for_a_written_file_on_tmpfs() -> TestResult {
+    let directory = tempfile::tempdir_in("/dev/shm")?;
+    let (path, mut tree) = (
+        directory.path().join("state"),
+        testing::image(std::process::id()),
+    );
+    unpack(&path, "state", 5)?;
+    let _file = hold(
+        &mut tree,
+        FileKind::Regular,
+        &path,
+        open::READ | open::WRITE,
+    )?;
+    digests::describe(&mut tree, Running)?;
+    assert_eq!(fingerprint(&tree, 1).ok_or("none")?.digest, None);
+    Ok(())
+}
+
+#[test]
+fn a_freeze_reads_no_large_file_but_knows_what_the_survey_has_read() -> TestResult {
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let (path, mut tree) = (
+        directory.path().join("input"),
+        testing::image(std::process::id()),
+    );
+    unpack(&path, "", 17 << 20)?;
+    let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
+    for (mode, is_read) in [(Frozen, false), (Running, true), (Frozen, true)] {
+        digests::describe(&mut tree, mode)?;
+        assert_eq!(
+            fingerprint(&tree, 1).ok_or("none")?.digest.is_some(),
+            is_read
+        );
+    }
     Ok(())
 }
 
@@ -292,6 +394,26 @@ fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
         let end = listing::locate(&to, &Rule::Listed, position)?.ok_or("no position")?;
         assert_eq!(listed(&to, end)?, []);
     }
+    Ok(())
+}
+
+#[test]
+fn a_bare_position_of_a_checkpoint_holds_only_in_its_own_directory() -> TestResult {
+    let (saved, other) = (numbered(0..50)?, numbered((0..50).rev())?);
+    let (mut tree, _) = after_reading(testing::image(std::process::id()), saved.path(), 20)?;
+    let mut is_refused = |directory: &Path, position: Option<u64>| {
+        *tree.parts.get_mut() = FileRules::default();
+        tree.files[0].path = directory.as_os_str().as_bytes().to_vec();
+        position.inspect(|position| tree.files[0].file.position.set(*position));
+        listing::add_missing_rules(&mut tree);
+        restorer::check(&tree, Running, 0)
+            .iter()
+            .any(|found| found.code == "directory-order")
+    };
+    assert!(!is_refused(saved.path(), None));
+    assert!(is_refused(other.path(), None));
+    assert!(is_refused(saved.path(), Some(1 << 20)));
+    assert!(!is_refused(other.path(), Some(i64::MAX as u64)));
     Ok(())
 }
 

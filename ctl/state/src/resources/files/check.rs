@@ -9,6 +9,7 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
+use crate::image::file_rules::Fingerprint;
 use crate::image::file_rules::Rule;
 use crate::image::homefs::is_system;
 use crate::image::process::Image;
@@ -37,7 +38,17 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     let uses = tree.uses();
     let named = named(tree);
     let surveyed = || survey.into_iter().flat_map(|survey| &survey.files);
-    let same: HashSet<_> = surveyed().filter_map(description).collect();
+    let same: HashSet<_> = surveyed()
+        .filter_map(|of| description(survey?, of))
+        .collect();
+    let unread: HashSet<_> = surveyed()
+        .filter(|of| {
+            survey
+                .and_then(|survey| file_rules::fingerprint(survey, of.id()))
+                .is_some_and(|found| found.digest.is_none())
+        })
+        .map(|of| &of.path)
+        .collect();
     let opened: HashSet<_> = surveyed().map(open_key).collect();
     let mut judged = HashSet::new();
     for of in &tree.files {
@@ -48,7 +59,7 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
             || tree.homefs.serves(&of.path)
             || tree.installed.is_selected(of.id())
             || (is_data && capture_mode == CaptureMode::Running)
-            || (!is_data && description(of).is_some_and(|own| same.contains(&own)))
+            || (!is_data && description(tree, of).is_some_and(|own| same.contains(&own)))
         {
             continue;
         }
@@ -58,7 +69,13 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
             // Workers open the same files. One verdict serves all that are neither mapped nor executed.
             let is_plain = uses.vmas(of.id()).is_empty() && !named.contains(&of.id());
             if !is_plain || judged.insert((open_key(of), of.object())) {
-                path(tree, &uses, of, (capture_mode, is_known), &mut check.report);
+                path(
+                    tree,
+                    &uses,
+                    of,
+                    (capture_mode, is_known, unread.contains(&of.path)),
+                    &mut check.report,
+                );
             }
         }
     }
@@ -93,12 +110,22 @@ fn is_needed(named: &HashSet<u32>, uses: &Uses<'_>, of: &OpenFile) -> bool {
 /// Path, kind and flags: what decides whether a file can be opened, regardless of its contents.
 type OpenKey<'a> = (&'a [u8], u16, u32);
 
-/// Returns the open key, size and mtime of a regular file or directory that is not open for writing.
-fn description(of: &OpenFile) -> Option<(OpenKey<'_>, u64, (i64, u32))> {
+/// The open key, size, mtime and fingerprint of a file.
+type Description<'a> = (OpenKey<'a>, u64, (i64, u32), Option<&'a Fingerprint>);
+
+/// Describes a regular file or directory that is not open for writing.
+fn description<'a>(tree: &'a Tree, of: &'a OpenFile) -> Option<Description<'a>> {
     let file = &of.file;
     let time = (file.mtime_seconds.get(), file.mtime_nanoseconds.get());
     let is_plain = [FileKind::Regular, FileKind::Directory].contains(&of.kind());
-    (is_plain && !of.is_writable()).then(|| (open_key(of), file.size.get(), time))
+    (is_plain && !of.is_writable()).then(|| {
+        (
+            open_key(of),
+            file.size.get(),
+            time,
+            file_rules::fingerprint(tree, of.id()),
+        )
+    })
 }
 
 fn open_key(of: &OpenFile) -> OpenKey<'_> {
@@ -106,12 +133,12 @@ fn open_key(of: &OpenFile) -> OpenKey<'_> {
 }
 
 /// Checks the file at the path of `of`. If the survey has checked opening it (`is_known`), only its identity is
-/// checked.
+/// checked. If that had no digest either (`was_unread`), admission has decided about the risk.
 fn path(
     tree: &Tree,
     uses: &Uses<'_>,
     of: &OpenFile,
-    (capture_mode, is_known): (CaptureMode, bool),
+    (capture_mode, is_known, was_unread): (CaptureMode, bool, bool),
     report: &mut Report,
 ) {
     let object = of.display();
@@ -142,6 +169,7 @@ fn path(
         }
     };
     let look = || plan::look(&of.path);
+    let is_admitted = capture_mode == CaptureMode::Frozen;
     // No process has this file open: it is only carried along from an earlier migration.
     let capture_mode = match of.has(open::FOLLOWS) {
         true => CaptureMode::Frozen,
@@ -172,6 +200,15 @@ fn path(
             let text = plan::UNTRACED;
             return report.add(&destination::FILE_DIFFERS, format!("{object} ({text})"));
         }
+        None if !was_unread && identity::has_same_contents(tree, of, &status, look).is_none() => {
+            match is_admitted {
+                true => report.add(
+                    &destination::FILE_DIFFERS,
+                    format!("{object} ({})", identity::UNVERIFIED),
+                ),
+                false => report.add(&destination::FILE_UNVERIFIED, object.clone()),
+            }
+        }
         None if is_known => return,
         None => {}
     }
@@ -187,10 +224,6 @@ fn path(
         return report.add(&destination::FILE_PERMISSION, text);
     }
     access(tree, uses, of, &path, report);
-    let descriptors = || !uses.descriptors(of.id()).is_empty();
-    if of.kind() == FileKind::Regular && status.inode != of.file.inode.get() && descriptors() {
-        report.add(&destination::INODE_CHANGES, object);
-    }
 }
 
 /// Names the directory, since the closed files in it matter too.

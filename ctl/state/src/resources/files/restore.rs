@@ -320,7 +320,11 @@ fn difference(restorer: &FileRestorer<'_>, of: &OpenFile, status: &Status) -> Op
         Some(copy) if copy.inode == (status.device, status.inode) => None,
         Some(_) => Some("it was replaced while it was being copied".to_owned()),
         None => {
-            let look = || plan::look(&of.path);
+            // Root would otherwise compare a file that the user may only write.
+            let look = || match of.has(open::READ) {
+                true => plan::look(&of.path),
+                false => Err(std::io::ErrorKind::PermissionDenied.into()),
+            };
             let differs =
                 identity::differs_in(restorer.tree, of, status, CaptureMode::Frozen, look);
             differs.map(|difference| difference.text().to_owned())

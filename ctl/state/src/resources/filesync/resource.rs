@@ -4,6 +4,7 @@
 use crate::engine::prelude::*;
 use crate::error::io;
 use crate::files::databases;
+use crate::files::digests;
 use crate::files::directories;
 use crate::files::manifest;
 use crate::files::plan;
@@ -68,7 +69,11 @@ impl Resource for FilesyncResource {
                     manifest::describe(tree, copies, capture.mode)?;
                     stale_copies::capture::leave(tree, &capture.states.get::<Followed>().0);
                     trees::capture::describe(tree, copies);
-                    databases::describe(tree, capture.mode)?;
+                }
+                databases::describe(tree, capture.mode)?;
+                // A survey does that once the processes run again.
+                if capture.mode == CaptureMode::Frozen {
+                    digests::describe(tree, capture.mode)?;
                 }
                 directories::capture::describe(tree, capture.copies);
                 Ok(())
@@ -76,7 +81,8 @@ impl Resource for FilesyncResource {
             CheckHost(|tree, check| {
                 check.plan = plan::check(tree, check.mode, &mut check.report);
                 directories::restore::check(tree, &mut check.plan, &mut check.report);
-                databases::check(tree, &mut check.report);
+                let is_checkpoint = check.survey.unwrap_or(tree).has_registers();
+                databases::check(tree, &check.plan, is_checkpoint, &mut check.report);
             }),
             OpenContents(ghost_files::restore::copies),
             RestorePrivileged(|tree, restore| {

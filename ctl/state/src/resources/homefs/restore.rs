@@ -228,6 +228,8 @@ fn client_setup(tree: &Tree, image: &HomefsImage) -> ClientSetup {
         uses.descriptors(of.id()).is_empty() && !of.is_writable() && tree.homefs.serves(&of.path)
     };
     let mapped = tree.files.iter().filter(is_code);
+    // Only a build ID proves that this host's file has the same contents.
+    let mapped = mapped.filter(|of| tree.build(of.id()).is_some());
     let twins = mapped.filter_map(|of| image.place_of(&of.path).filter(|_| is_here(tree, of)));
     ClientSetup {
         user: image.user.clone(),

@@ -6,7 +6,6 @@ use crate::compat::kernel_features::is_supported;
 use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
-use pmig_core::obstacle::destination::RING_TIMEOUTS;
 use pmig_host::report::Report;
 use pmig_wire::io_uring::setup;
 use pmig_wire::io_uring::state;
@@ -35,14 +34,6 @@ fn has_absolute_timeout(sqes: &[u8]) -> bool {
 
 /// Reports each such feature that the tree uses and this kernel lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
-    check_against(tree, report, is_supported);
-}
-
-fn check_against(
-    tree: &Tree,
-    report: &mut Report,
-    is_supported: impl Fn(&'static str) -> std::io::Result<bool>,
-) {
     let any = |uses: &dyn Fn(&RingImage) -> bool| tree.rings.iter().any(uses);
     let has_setup = |flag: u32| any(&|image| image.ring.setup.get() & flag != 0);
     let waits_with = |flag: u64| {
@@ -57,14 +48,9 @@ fn check_against(
             data.region.get() == REGION_SUBMISSIONS && has_absolute_timeout(bytes)
         })
     };
+    // Before Linux 7.1 the time in an SQE goes straight to an hrtimer (io_uring/timeout.c), so nothing can shift it.
     let has_absolute_timeouts =
         waits_with(IORING_ENTER_ABS_TIMER) || any(&submits_absolute_timeouts);
-    // Such a kernel hands the time in an SQE straight to an hrtimer (io_uring/timeout.c), so nothing can shift later ones.
-    if !has_absolute_timeouts
-        && report.checked("io_uring", is_supported("RING_TIMENS")) == Some(false)
-    {
-        report.add(&RING_TIMEOUTS, String::new());
-    }
     let restricts_in_part = |image: &RingImage| {
         let has = |flag: u32| image.ring.state.get() & flag != 0;
         has(state::FEW_OPERATIONS) != has(state::FEW_REGISTRATIONS)
@@ -129,32 +115,6 @@ mod tests {
             let mut sqes = [0; 128];
             (sqes[64], sqes[92]) = (opcode, flags);
             assert_eq!(has_absolute_timeout(&sqes), expected, "{opcode} {flags}");
-        }
-    }
-
-    #[test]
-    fn a_ring_gets_a_note_where_it_ignores_time_namespaces() {
-        let ring: pmig_wire::io_uring::Ring = zerocopy::FromZeros::new_zeroed();
-        for (rings, is_supported, expected) in [
-            (1, false, "ring-timeouts"),
-            (1, true, ""),
-            (0, false, "ring-timeouts"),
-            (0, true, ""),
-        ] {
-            let tree = Tree {
-                rings: vec![ring.into(); rings],
-                ..Tree::default()
-            };
-            let mut report = Report::default();
-            check_against(&tree, &mut report, |_| Ok(is_supported));
-            assert_eq!(
-                report
-                    .0
-                    .iter()
-                    .map(|finding| finding.code)
-                    .collect::<String>(),
-                expected
-            );
         }
     }
 }

@@ -53,13 +53,9 @@ fn differs(tree: &Tree, of: &OpenFile) -> bool {
     // A copied tree brings what is missing or older.
     let is_copied = tree.copied.contains(&of.path);
     match file::status_of_path(&CString::new(of.path.clone()).unwrap_or_default(), true) {
-        Ok(status) => match identity::differs(
-            of,
-            tree.build(of.id()),
-            &status,
-            CaptureMode::Frozen,
-            || plan::look(&of.path),
-        ) {
+        Ok(status) => match identity::differs_in(tree, of, &status, CaptureMode::Frozen, || {
+            plan::look(&of.path)
+        }) {
             Some(Difference::Build(_)) => true,
             Some(Difference::Content(_)) => !is_copied,
             _ => false,

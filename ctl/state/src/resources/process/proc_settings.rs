@@ -12,7 +12,7 @@ use pmig_wire::thread::Thread;
 use std::collections::BTreeSet;
 use std::fs;
 
-/// Returns a note for each such setting of these processes, which `records` describe.
+/// Returns a risk for each such setting of these processes, which `records` describe.
 pub(crate) fn notes(pids: &[u32], records: &[u8]) -> Vec<Found> {
     let read =
         |task: &str, name: &str| procfs::read(procfs::path::of(task, name)).unwrap_or_default();

@@ -6,7 +6,6 @@ use crate::image::tree::Tree;
 use crate::resources::selinux::image;
 use crate::resources::selinux::image::type_of;
 use pmig_core::obstacle::destination::SELINUX_DIFFERS;
-use pmig_core::obstacle::destination::SELINUX_UNLABELLED;
 use pmig_core::obstacle::source::SELINUX_CONFINED;
 use pmig_host::found::Found;
 use pmig_host::report::Report;
@@ -39,10 +38,12 @@ pub(super) fn on_source(tree: &Tree, found: &mut Vec<Found>) {
 pub(super) fn on_destination(tree: &Tree, report: &mut Report) {
     let contexts = image::distinct(tree);
     let cause = match (contexts.is_empty(), selinux::is_enabled()) {
-        (true, false) => return,
         // At its next start it would be confined, and could not use its unlabelled data.
-        (true, true) if data::workload(tree).is_some() => Some("the source has no SELinux".into()),
-        (true, true) => return report.add(&SELINUX_UNLABELLED, String::new()),
+        (true, true) if data::workload(tree).is_some() => {
+            Some("the source has no SELinux".into())
+        }
+        // A job stays as unconfined as it was.
+        (true, _) => return,
         (false, false) => Some("only the source uses it".into()),
         (false, true) => report.checked("SELinux", lack(contexts)).flatten(),
     };

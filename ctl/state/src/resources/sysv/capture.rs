@@ -16,6 +16,9 @@ use crate::image::sysv::SysvMessage;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::capture::are_in_ipc_namespace;
+use nix::time::clock_gettime;
+use nix::time::ClockId;
+use pmig_host::process_tree;
 use pmig_host::view::namespace_of;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
@@ -175,6 +178,18 @@ fn flag(ipc: &mut Ipc, flag: u32, is_set: bool) {
     }
 }
 
+/// Returns a time just before the start of the oldest process, in seconds of `CLOCK_REALTIME`.
+fn earliest_start(tree: &Tree) -> std::io::Result<i64> {
+    const USER_HZ: u64 = 100;
+    let booted = clock_gettime(ClockId::CLOCK_REALTIME)? - clock_gettime(ClockId::CLOCK_BOOTTIME)?;
+    let ticks = tree
+        .processes
+        .iter()
+        .filter_map(|image| process_tree::start_time(image.host_pid()))
+        .min();
+    Ok(booted.tv_sec() + (ticks.unwrap_or(0) / USER_HZ) as i64 - 1)
+}
+
 /// Captures the objects that belong to the tree. The module has already exported the `SEM_UNDO` adjustments, of the
 /// tree and of other processes.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
@@ -198,8 +213,12 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     let users = tree.processes.iter().flat_map(|image| &image.threads);
     let users = users.filter_map(|one| one.credentials.as_ref());
     let users: HashSet<u32> = users.map(|own| own.credentials.euid.get()).collect();
-    let is_unused = |permissions: &Permissions| {
-        capture_mode == CaptureMode::Running && users.contains(&permissions.creator_uid)
+    // The kernel records no creator, but the processes cannot have created what is older than they are.
+    let started = earliest_start(tree).map_err(io("read the clock"))?;
+    let is_unused = |permissions: &Permissions, created: i64| {
+        capture_mode == CaptureMode::Running
+            && users.contains(&permissions.creator_uid)
+            && created >= started
     };
     for id in sets {
         let Some(set) = unless_removed(id, sysv::set(id))? else {
@@ -216,7 +235,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             || calls != 0
             || undone().any(|one| one.undo.tid.get() != 0);
         let is_new = values.iter().all(|one| one.pid == 0);
-        let is_told = is_used || (is_new && is_unused(&set.permissions));
+        let is_told = is_used || (is_new && is_unused(&set.permissions, set.changed));
         if !is_told {
             continue;
         }
@@ -263,7 +282,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
             || users.iter().any(|pid| members.has(*pid))
             || callers.queues.contains_key(&id);
         let is_new = users == [0, 0];
-        let is_told = is_used || (is_new && is_unused(&queue.permissions));
+        let is_told = is_used || (is_new && is_unused(&queue.permissions, queue.changed));
         if !is_told {
             continue;
         }

@@ -13,6 +13,7 @@ pub mod capture;
 pub mod check;
 pub mod cpu_settings;
 pub mod credentials;
+mod keyrings;
 pub mod resource;
 pub mod restore;
 pub mod validate;

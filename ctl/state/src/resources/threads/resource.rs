@@ -24,6 +24,13 @@ impl Resource for ThreadsResource {
     }
 
     fn stages(&self) -> &'static [Stage] {
-        &[CheckHost(threads::check::check)]
+        &[
+            AdmitTree(|tree, mode, found| {
+                if mode == CaptureMode::Running {
+                    found.extend(threads::keyrings::risks(tree));
+                }
+            }),
+            CheckHost(threads::check::check),
+        ]
     }
 }
