@@ -16,6 +16,8 @@ import subprocess
 import sys
 import termios
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -37,6 +39,15 @@ def run(host, script):
     code, text = ask("run", host, script)
     assert code == 0, f"node{host + 1}: {script}: exit {code}: {text}"
     return text
+
+
+@contextmanager
+def changed(host: int, change: str, undo: str) -> Iterator[None]:
+    run(host, change)
+    try:
+        yield
+    finally:
+        run(host, undo)
 
 
 def until(host, condition):

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from home_harness import HERE, PATIENCE, TOOL, ask, main, run, until, wait_for
+from home_harness import HERE, PATIENCE, TOOL, ask, changed, main, run, until, wait_for
 
 PROGRAM = f"{HERE}/churned_memory"
 KSM = "/sys/kernel/mm/ksm"
@@ -46,15 +46,6 @@ class Job:
     def end(self) -> None:
         run(self.host, f"kill -KILL {self.pid}")
         until(self.host, f"test ! -e /proc/{self.pid}")
-
-
-@contextmanager
-def changed(host: int, change: str, undo: str) -> Iterator[None]:
-    run(host, change)
-    try:
-        yield
-    finally:
-        run(host, undo)
 
 
 @contextmanager

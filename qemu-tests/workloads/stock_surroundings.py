@@ -4,14 +4,14 @@
 
 import json
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 
-from home_harness import ask, free_ports, main, run, until
+from home_harness import HERE, ask, changed, free_ports, main, run, until
 from stock_containers import image
 from stock_data import custom_unit, move
 from stock_maintenance import write
+from stock_services import align_accounts
+from stock_volumes import ROOTLESS
 
 DEFAULT_DROP = {
     "podman": "nft 'table inet wall { chain input { type filter hook input priority 0; policy drop;"
@@ -19,12 +19,16 @@ DEFAULT_DROP = {
     "docker": "iptables -A INPUT -i lo -j ACCEPT && iptables -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT"
     " && for protocol in tcp udp; do iptables -A INPUT -p $protocol --dport 7788 -j ACCEPT; done && iptables -P INPUT DROP",
 }
+LEFTOVER = {
+    "podman": """nft 'insert rule inet wall input tcp dport 8080 accept comment "pmig forwards for 7: 0.0.0.0:8080"'""",
+    "docker": "iptables -I INPUT -p tcp --dport 8080 -j ACCEPT -m comment --comment 'pmig forwards for 7: 0.0.0.0:8080'",
+}
 NO_FIREWALL = {"podman": "nft delete table inet wall", "docker": "iptables -P INPUT ACCEPT && iptables -F INPUT"}
 
 
-def refusals(targets: str) -> dict[str, str]:
+def refusals(targets: str, source: int = 0) -> dict[str, str]:
     """Returns the messages of `explain` by their codes."""
-    _, text = ask("run", 0, f"pmigctl --json explain --to node2 {targets} 2>/dev/null")
+    _, text = ask("run", source, f"pmigctl --json explain --to node{2 - source} {targets} 2>/dev/null")
     document, found = json.loads(text), dict[str, str]()
     assert "error" not in document, text
     for obstacle in document["obstacles"]:
@@ -33,20 +37,11 @@ def refusals(targets: str) -> dict[str, str]:
     return found
 
 
-def is_refused(targets: str, expected: dict[str, str]) -> dict[str, str]:
+def is_refused(targets: str, expected: dict[str, str], source: int = 0) -> dict[str, str]:
     """There must be no other refusal."""
-    found = refusals(targets)
+    found = refusals(targets, source)
     assert found.keys() == expected.keys() and all(text in found[code] for code, text in expected.items()), found
     return found
-
-
-@contextmanager
-def changed(host: int, change: str, undo: str) -> Iterator[None]:
-    run(host, change)
-    try:
-        yield
-    finally:
-        run(host, undo)
 
 
 def firewalls() -> None:
@@ -66,7 +61,37 @@ def firewalls() -> None:
     free_ports(1, unit)
 
 
+def sets_and_nat() -> None:
+    unit, ipset, rule = "pages.service", f"{HERE}/ipset.py", "INPUT -p tcp --dport 8099 -m set ! --match-set friends src -j DROP"
+    guard = (f"{ipset} 10.77.0.98 && iptables-legacy -A {rule}", f"iptables-legacy -D {rule} && {ipset}")
+    nat = "type nat hook prerouting priority dstnat; tcp dport 81 redirect to :8099;"
+    output = "type filter hook output priority 0; ip daddr 10.77.0.99 tcp dport 5432 reject;"
+    with custom_unit("pages", "ExecStart=/usr/bin/busybox httpd -f -p 0.0.0.0:8099"), changed(0, *guard), changed(1, *guard):
+        until(0, "ss -Hltn sport 8099 | grep -q .")
+        is_refused(unit, {})
+        run(1, f"{ipset} 10.77.0.99")
+        is_refused(unit, {"firewall-differs": "friends src [1 members"})
+        run(1, f"{ipset} 10.77.0.98")
+        with changed(1, f"nft 'table ip wall {{ chain a {{ {nat} }}; chain b {{ {output} }}; }}'", "nft delete table ip wall"):
+            found = is_refused(unit, {"firewall-differs": "only on the destination, NAT leads to it from port 81"})
+            assert "connections that it opens (for 10.77.0.99, accept on the source" in found["firewall-differs"], found
+
+
+def rootless() -> None:
+    name, wall = "container:podman@user/box", "table ip wall { chain input { type filter hook input priority 0; tcp dport 8080 drop; }; }"
+    for host in (0, 1):
+        run(host, "loginctl enable-linger user && systemctl start user@1000")
+    with image(ROOTLESS):
+        run(0, f"{ROOTLESS} run --detach --name box --publish 8080:80 tools sleep infinity")
+        alike = refusals(name)
+        with changed(0, f"nft '{wall}'", "nft delete table ip wall"):
+            found = refusals(name)
+        assert "drop on the source and accept on the destination" in found.pop("firewall-differs"), found
+        assert found.keys() == alike.keys() <= {"image-missing"}, (found, alike)
+
+
 def local_peer() -> None:
+    # Like `redis.Redis()`, it names neither a host nor a port.
     write(0, "/usr/local/bin/counter", "#!/bin/sh\nredis-cli incr count\nexec sleep infinity\n")
     run(0, "chmod +x /usr/local/bin/counter")
     with (
@@ -76,6 +101,10 @@ def local_peer() -> None:
         until(0, "pgrep -fx 'sleep infinity'")
         with changed(1, "systemctl start redis-server", "systemctl stop redis-server"):
             is_refused("counter.service", {"local-peer": "localhost:6379 (redis-server.service listens there on the source, and its own"})
+            # A packaged daemon could use it too.
+            with changed(0, "systemctl start memcached", "systemctl stop memcached"):
+                is_refused("memcached.service", {"local-peer": "pmig cannot tell whether it connects there"})
+        is_refused("counter.service", {"local-peer": "and nothing on the destination"})
         is_refused("counter.service redis-server.service", {})
         # It may follow the server that its host forwards to.
         move("redis-server", 0)
@@ -86,13 +115,17 @@ def local_peer() -> None:
 
 
 def neighbour() -> None:
-    serve = "systemctl daemon-reload && systemctl start pages"
+    serve, purge = "systemctl daemon-reload && systemctl start pages", "/etc/cron.d/purge"
     # Like Apache, it has no file open there between requests.
     server = "/usr/bin/python3 -m http.server --directory /var/www/html 8099"
     write(1, "/etc/systemd/system/pages.service", f"[Service]\nType=exec\nExecStart={server}\n")
     with changed(0, "echo private >/var/www/html/private && systemctl start nginx", "systemctl stop nginx && rm /var/www/html/private"):
-        with changed(1, serve, "systemctl stop pages && rm /etc/systemd/system/pages.service"):
+        with changed(1, serve, "systemctl stop pages"):
             is_refused("nginx.service", {"data-exposed": "pages.service uses /var/www/html"})
+        with changed(1, "systemctl add-wants multi-user.target pages", f"systemctl disable pages && rm /etc/systemd/system/pages.service {purge}"):
+            write(1, purge, "@daily root find /var/www -mtime +7 -delete\n")
+            found = is_refused("nginx.service", {"data-exposed": "pages.service uses /var/www/html from the next boot on"})
+            assert purge in found["data-exposed"], found
         is_refused("nginx.service", {})
 
 
@@ -113,18 +146,39 @@ def application() -> None:
         write(1, job, run(0, f"systemctl stop copy-ledger.timer && cat {job} && rm {job}"))
         move("ledger", 0)
         run(1, "runuser -u ledger -- sqlite3 :memory: vacuum")
-        # The job on the visited host does not keep it from going home.
+        # What it has been given meanwhile is needed at home.
+        run(1, "useradd --system auditor && cp /usr/local/bin/ledger /run/ && echo chown auditor . >>/usr/local/bin/ledger")
+        is_refused("ledger.service", {"account-missing": "auditor", "scheduled-job": job}, source=1)
+        run(1, "cat /run/ledger >/usr/local/bin/ledger && rm /run/ledger && userdel auditor")
+        write(0, job, run(1, f"cat {job}"))
         move("ledger", 1)
     for host in (0, 1):
         run(host, f"userdel ledger && rm -rf {job} /usr/local/bin/ledger /var/lib/ledger")
 
 
 def mail_server() -> None:
-    with changed(0, "systemctl start postfix", "systemctl stop postfix"):
+    def send(host: int, word: str) -> None:
+        run(host, f"{{ seq 150000; echo {word}; }} | runuser -u user -- /usr/sbin/sendmail user@localhost")
+
+    def arrives(host: int, word: str) -> None:
+        # pickup(8) looks once a minute by itself.
+        until(host, f"postkick public pickup W; grep -sqx {word} /var/mail/user")
+
+    with changed(0, "systemctl start postfix cron", "systemctl stop postfix cron && rm -f /var/mail/user"):
         until(0, "ss -Hltn sport 25 | grep -q . && ! pgrep -x postsuper")
-        with changed(0, "systemctl start cron", "systemctl stop cron"):
-            assert "cron.service uses it" in (found := refusals("postfix.service")).get("local-clients", ""), found
-        assert "local-clients" not in (found := refusals("postfix.service")), found
+        _, report = ask("run", 0, "pmigctl explain --to node2 postfix.service")
+        if "[account-differs]" in report:
+            align_accounts(report, 1)
+        move("postfix", 0)
+        send(0, "passed-on")
+        arrives(1, "passed-on")
+        with changed(0, "systemctl stop pmig-agent", "systemctl start pmig-agent"):
+            send(0, "kept")
+        # That message is passed on, and perhaps back, or is still here.
+        move("postfix", 1)
+        arrives(0, "kept")
+        assert run(0, "grep -cx -e passed-on -e kept -e 150000 /var/mail/user") == "4"
+    free_ports(1, "postfix.service")
 
 
 def published_port(engine: str) -> None:
@@ -142,12 +196,15 @@ def published_port(engine: str) -> None:
         run(0, rules)
         free_ports(0, name)
         until(0, f"! {rules}")
+        # As if the port had been freed while a crashed agent was down.
+        run(0, f"{LEFTOVER[engine]} && {rules} && systemctl restart pmig-agent")
+        until(0, f"! {rules}")
     for host in (0, 1):
         run(host, f"pmigctl set-aside --forget {name}")
 
 
 if __name__ == "__main__":
     main(
-        {scenario.__name__: scenario for scenario in (firewalls, local_peer, neighbour, application, mail_server)}
+        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, mail_server)}
         | {f"published_{engine}": partial(published_port, engine) for engine in DEFAULT_DROP}
     )

@@ -79,6 +79,7 @@ pub(crate) fn greet(
         | Purpose::Forwarding
         | Purpose::Logs
         | Purpose::Changes
+        | Purpose::Mail
         | Purpose::WayBack
         | Purpose::CallBack
         | Purpose::Tie(..)

@@ -2,6 +2,7 @@
 //! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
 use crate::commit::custody;
+use crate::commit::mail;
 use crate::commit::switchover;
 use crate::commit::visits;
 use crate::way_back;
@@ -184,6 +185,10 @@ pub(crate) fn answer(
         Purpose::Changes => {
             welcome(agent, connection.as_mut())?;
             conflicts::answer(agent, connection.as_mut())
+        }
+        Purpose::Mail => {
+            welcome(agent, connection.as_mut())?;
+            mail::receive(agent, connection.as_mut())
         }
         Purpose::Logs => {
             welcome(agent, connection.as_mut())?;

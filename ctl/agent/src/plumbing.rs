@@ -2,7 +2,7 @@
 //! The services that belong to the host. Every other service is the server's work, whatever its unit's settings are.
 
 /// What they do, and their names without `.service` and the instance. A `*` matches any text.
-const SERVICES: [(&str, &str); 11] = [
+const SERVICES: [(&str, &str); 13] = [
     (
         "it is part of systemd or D-Bus",
         "systemd-* user user-runtime-dir dbus dbus-broker polkit accounts-daemon plymouth*",
@@ -38,6 +38,12 @@ const SERVICES: [(&str, &str); 11] = [
         "it is Debian's housekeeping",
         "apt-daily apt-daily-upgrade logrotate man-db fstrim e2scrub* dpkg-db-backup phpsessionclean",
     ),
+    (
+        "it monitors the host",
+        "prometheus-node-exporter* node_exporter zabbix-agent* munin-node nagios-nrpe-server snmpd collectd netdata telegraf",
+    ),
+    // Unlike Postfix's, its `sendmail` needs the whole spool.
+    ("it delivers the host's mail", "exim4"),
     ("it is part of pmig", "pmig-*"),
 ];
 

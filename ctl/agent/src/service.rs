@@ -2,6 +2,7 @@
 //! The agent's entry points: it recovers, serves peers and `pmigctl`, and runs migrations.
 
 use crate::commit::custody;
+use crate::commit::mail;
 use crate::commit::switchover;
 use crate::commit::visits;
 use std::io;
@@ -47,6 +48,7 @@ impl Agent {
         ownership::watch(self)?;
         custody::watch(self)?;
         visits::watch(self)?;
+        mail::watch(self)?;
         switchover::retry(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()

@@ -25,16 +25,16 @@ pub(crate) struct Declaration {
     pub(crate) data: Vec<PathBuf>,
     #[serde(default)]
     pub(crate) configuration: Vec<PathBuf>,
-    /// The TCP port to which its `clients` connect by default.
+    /// The TCP port to which its clients connect by default.
     pub(crate) port: Option<u16>,
+    /// Whether it runs code that no package has, as an application server does.
     #[serde(default)]
-    pub(crate) clients: Vec<String>,
-    /// The commands that work only on the host where it runs.
+    pub(crate) runs_applications: bool,
+    /// See [`pmig_host::workload::Workload::maildrops`].
+    pub(crate) maildrop: Option<PathBuf>,
+    /// The commands that work only on the host where it runs, unless it has a maildrop.
     #[serde(default)]
     pub(crate) commands: Vec<String>,
-    /// The services that run those.
-    #[serde(default)]
-    pub(crate) callers: Vec<String>,
 }
 
 impl Declaration {
@@ -42,9 +42,10 @@ impl Declaration {
         let template = unit
             .split_once('@')
             .map(|(prefix, _)| format!("{prefix}@.service"));
-        self.units
-            .iter()
-            .any(|name| name == unit || Some(name) == template.as_ref())
+        self.units.iter().any(|name| match name.split_once('*') {
+            Some((start, end)) => unit.starts_with(start) && unit.ends_with(end),
+            None => name == unit || Some(name) == template.as_ref(),
+        })
     }
 }
 
@@ -52,8 +53,11 @@ fn parse(text: &str, file: &Path) -> io::Result<Vec<Declaration>> {
     let invalid = |cause: &str| io::Error::other(format!("{}: {cause}", file.display()));
     let document: Document = toml::from_str(text).map_err(|error| invalid(error.message()))?;
     for service in &document.service {
-        let mut paths = service.data.iter().chain(&service.configuration);
-        if let Some(path) = paths.find(|path| path.is_relative()) {
+        let paths = service.data.iter().chain(&service.configuration);
+        if let Some(path) = paths
+            .chain(&service.maildrop)
+            .find(|path| path.is_relative())
+        {
             return Err(invalid(&format!("{} is not absolute", path.display())));
         }
     }

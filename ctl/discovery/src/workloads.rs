@@ -100,6 +100,7 @@ pub(crate) fn container(
     overrides: &Overrides,
 ) -> io::Result<Discovery> {
     let mut claims = Vec::new();
+    let references = References::of_container(candidates.iter().map(|item| item.path.clone()));
     for mut item in candidates {
         let is_managed = item.treatment == Treatment::Managed;
         let is_left = overrides.excluded.contains(&item.path);
@@ -131,5 +132,6 @@ pub(crate) fn container(
     }
     .settle(claims, overrides)?;
     discovery.workload.name = name.into();
+    discovery.references = references;
     Ok(discovery)
 }

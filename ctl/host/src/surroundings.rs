@@ -24,18 +24,24 @@ pub struct Surroundings {
     pub listeners: BTreeSet<Endpoint>,
     /// Where other hosts reach it.
     pub ports: Vec<FilteredPort>,
-    /// The local endpoints that it connects to.
+    /// What the firewall does with the packets that it sends, if it has the host's network namespace.
+    pub outgoing: Vec<FilteredPort>,
+    /// The local endpoints that it connects to, or could.
     pub peers: Vec<Peer>,
     /// The local users and groups that it runs as, or names. Groups come first.
     pub accounts: Vec<Account>,
     /// What it needs of the installed software.
     pub software: Software,
+    /// A checksum of the configuration and scripts that name those accounts and that software.
+    pub checksum: u32,
     /// The scheduled jobs that use it or its data.
     pub jobs: Vec<Dependent>,
-    /// The users of its commands that work only on the host where it runs.
-    pub clients: Vec<Dependent>,
+    /// Its commands that work only on the host where it runs.
+    pub commands: Vec<String>,
     /// The running services of the host.
     pub neighbours: BTreeSet<String>,
+    /// Those that start at its boot.
+    pub enabled: BTreeSet<String>,
 }
 
 /// Where a server listens for clients of its own host.
@@ -44,7 +50,9 @@ pub struct Surroundings {
 pub enum Endpoint {
     /// A TCP port of the loopback interface.
     Tcp(u16),
-    /// A socket file.
+    /// A UDP port of it.
+    Udp(u16),
+    /// A socket file, or an abstract name after `@`.
     Unix(PathBuf),
 }
 
@@ -52,18 +60,35 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(port) => write!(formatter, "localhost:{port}"),
+            Self::Udp(port) => write!(formatter, "localhost:{port}/udp"),
             Self::Unix(path) => path.display().fmt(formatter),
         }
     }
 }
 
-/// An endpoint that a workload connects to.
+/// An endpoint that a workload connects to, or could.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// Its address.
     pub endpoint: Endpoint,
     /// Who listens there.
     pub server: Option<Server>,
+    /// Whether the workload uses it.
+    #[serde(default)]
+    pub usage: Usage,
+}
+
+/// What is known about a workload's use of a [`Peer`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Usage {
+    /// It is connected there, or its configuration or scripts name it.
+    #[default]
+    Known,
+    /// Its code may name any peer, and this one exists for the programs of its host.
+    Likely,
+    /// It can reach it. Only another server in its place counts as a difference.
+    Possible,
 }
 
 /// Who answers at an [`Endpoint`].
@@ -93,6 +118,25 @@ pub struct FilteredPort {
     pub is_forwardable: bool,
     /// One for each address of the host at which it is reached.
     pub filters: Vec<Filter>,
+    /// Which packets they describe. Unless those are incoming, the port is zero, and the ranges are those of recipients.
+    #[serde(default)]
+    pub flow: Flow,
+    /// The conditions of each NAT rule that leads to it from another port.
+    #[serde(default)]
+    pub redirections: BTreeSet<String>,
+}
+
+/// The packets of a workload that a firewall judges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Flow {
+    /// The first of a client.
+    #[default]
+    Incoming,
+    /// The first of a connection that it opens.
+    Outgoing,
+    /// Those that it sends on an established connection.
+    Established,
 }
 
 /// What a firewall does with the clients that connect to one address.
@@ -144,11 +188,14 @@ pub struct Software {
     pub locales: BTreeSet<String>,
 }
 
-/// Something on the host that depends on a workload.
+/// A scheduled job that depends on a workload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dependent {
     /// The service that it is, or that runs it.
     pub unit: String,
     /// What it is and what it uses, for a refusal.
     pub description: String,
+    /// Whether it is a backup of a directory above the data. That goes on working, but without the data.
+    #[serde(default)]
+    pub is_wider_backup: bool,
 }

@@ -70,6 +70,8 @@ pub enum Purpose {
     Direct(MigrationId, u32),
     /// A query what the callee has changed in the data that a workload has left in place there.
     Changes,
+    /// A message for the maildrop of a mail server.
+    Mail,
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

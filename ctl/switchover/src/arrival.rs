@@ -4,6 +4,7 @@
 use crate::admission::require_none;
 use crate::admission::Accepted;
 use crate::disk;
+use crate::maildrops;
 use crate::placement::Placement;
 use crate::records::held_entry;
 use crate::records::Switchover;
@@ -258,6 +259,7 @@ impl ArrivalGuard {
         if !self.is_installed {
             workloads.locked(|| {
                 workloads.install(switchover)?;
+                maildrops::provide(&switchover.workload)?;
                 workloads.provide_logs(&switchover.workload)
             })?;
             self.is_installed = true;

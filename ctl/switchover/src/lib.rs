@@ -25,6 +25,7 @@ mod placement;
 
 mod records;
 
+mod maildrops;
 mod retention;
 mod service_addresses;
 mod units;

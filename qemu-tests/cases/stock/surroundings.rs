@@ -14,6 +14,14 @@ pub(super) fn cases() -> Vec<Case> {
             "firewalls",
         ),
         case(
+            "firewalls_are_compared: ipsets, NAT and outgoing packets",
+            "sets_and_nat",
+        ),
+        case(
+            "firewalls_are_compared: for a rootless container",
+            "rootless",
+        ),
+        case(
             "local_peer_is_kept: a client of localhost moves with its server or after it",
             "local_peer",
         ),
@@ -26,7 +34,7 @@ pub(super) fn cases() -> Vec<Case> {
             "application",
         ),
         case(
-            "mail_is_not_lost: Postfix is refused while cron stays",
+            "mail_is_not_lost: sendmail works on the host that Postfix has left",
             "mail_server",
         )
         .census_guest(),

@@ -2,6 +2,7 @@
 //! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
 
 pub(crate) mod custody;
+pub(crate) mod mail;
 mod outcome;
 pub(crate) mod ownership;
 pub mod recovery;

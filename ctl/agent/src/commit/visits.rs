@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
 use crate::commit::custody;
+use crate::commit::mail;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
 use crate::workload_call;
@@ -56,6 +57,7 @@ pub(crate) fn end_all(agent: &Agent, workloads: &Workloads) -> io::Result<()> {
         match custody::follow(agent, &name, &next) {
             Ok((Custody::Home, home)) => {
                 let sent = send_logs(agent, workloads, (&name, &home), &Cancel::new());
+                let sent = sent.and_then(|()| mail::send(agent, workloads, &name));
                 result = result.and(sent.map(|()| ended.push((name, next))));
             }
             Ok(_) => {}

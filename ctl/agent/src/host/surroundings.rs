@@ -4,6 +4,8 @@
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use crate::membership::candidates;
+use crate::plumbing;
+use pmig_discovery::surroundings;
 use pmig_discovery::surroundings::Inhabitants;
 use pmig_switchover::Workloads;
 use pmig_sys::setns;
@@ -11,10 +13,11 @@ use std::io;
 
 impl HostMachine {
     pub(super) fn inhabitants(&self) -> io::Result<Inhabitants> {
-        let mut inhabitants = Inhabitants {
-            services: setns::outside(candidates::services)?,
-            ..Inhabitants::default()
-        };
+        let mut inhabitants = setns::outside(candidates::inhabitants)?;
+        inhabitants.enabled = surroundings::enabled()?;
+        inhabitants
+            .enabled
+            .retain(|unit| plumbing::role(unit).is_none());
         if let Some(workloads) = self.state_directory().map(Workloads::new) {
             inhabitants.residents = workloads.residents()?;
             let absent = workloads.absent()?.into_iter();

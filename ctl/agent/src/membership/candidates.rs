@@ -2,12 +2,12 @@
 //! Lists the workloads that may join a group, by their cgroups. Asking each engine would take too long.
 
 use crate::plumbing;
+use pmig_discovery::surroundings::Inhabitants;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Target;
 use pmig_runtime::systemd::service;
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::io;
 
 pub(super) struct Candidate {
@@ -50,13 +50,16 @@ pub(super) fn all() -> io::Result<Vec<Candidate>> {
     Ok(candidates)
 }
 
-/// Returns the services among them.
-pub(crate) fn services() -> io::Result<BTreeSet<String>> {
-    let unit = |candidate: Candidate| match candidate.target {
-        Target::Unit(unit) => Some(unit),
-        _ => None,
-    };
-    Ok(all()?.into_iter().filter_map(unit).collect())
+/// Returns the services among them, and the processes of all.
+pub(crate) fn inhabitants() -> io::Result<Inhabitants> {
+    let mut inhabitants = Inhabitants::default();
+    for Candidate { target, pids, .. } in all()? {
+        inhabitants.processes.extend(pids);
+        if let Target::Unit(unit) = target {
+            inhabitants.services.insert(unit);
+        }
+    }
+    Ok(inhabitants)
 }
 
 fn among(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Candidate> {

@@ -9,6 +9,7 @@ use crate::firewall::rules::Hook;
 use crate::firewall::rules::Rule;
 use crate::firewall::rules::Ruleset;
 use crate::firewall::rules::Table;
+use crate::firewall::rules::Translation;
 use crate::firewall::rules::Verdict;
 use std::io;
 
@@ -21,16 +22,33 @@ pub(super) const TABLES: [(&str, i64); 5] = [
     ("security", 50),
 ];
 
+/// Parses `ADDRESS[:PORTS]`. An IPv6 address has brackets if ports follow.
+fn translation(text: &str) -> Translation {
+    let (address, port) = match text.rsplit_once(':') {
+        Some((address, port)) if !address.contains(':') || address.ends_with(']') => {
+            (address, port)
+        }
+        _ => (text, ""),
+    };
+    Translation {
+        address: address.trim_matches(['[', ']']).into(),
+        port: port.into(),
+    }
+}
+
 fn verdict(target: &str, options: &[String], chains: &Chains) -> Verdict {
+    let argument = options.get(1).map_or("", String::as_str);
     match target {
         "ACCEPT" => Verdict::Accept,
         "DROP" | "REJECT" | "TARPIT" => Verdict::Drop,
         "NFQUEUE" => Verdict::Queue,
         "RETURN" => Verdict::Return,
-        "DNAT" => Verdict::Translate(options.get(1).and_then(|destination| {
-            let address = destination.parse::<std::net::SocketAddr>();
-            address.ok().map(|address| address.port())
-        })),
+        "DNAT" | "NETMAP" => Verdict::Translate(translation(argument)),
+        "REDIRECT" | "TPROXY" => Verdict::Translate(Translation {
+            address: String::new(),
+            port: argument.into(),
+        }),
+        "CONNMARK" | "MARK" => Verdict::Mangle(format!("{target} {}", options.join(" "))),
         chain if chains.contains_key(chain) => Verdict::Jump(chain.into()),
         _ => Verdict::Continue,
     }
@@ -80,6 +98,9 @@ fn rule(words: &[String], chains: &Chains) -> Rule {
         match (option.as_str(), &tail[..count]) {
             // An ordinary client is within a rate limit.
             ("!" | "-m" | "--limit" | "--limit-burst", _) => {}
+            ("--rt-type", _) => rule
+                .conditions
+                .push(Condition::is(Field::Protocol, "ipv6-route")),
             ("--comment", [comment]) => rule.comment.clone_from(comment),
             ("-j", [target, options @ ..]) => rule.verdict = verdict(target, options, chains),
             ("-g", [target, ..]) => rule.verdict = Verdict::Goto(target.clone()),
@@ -103,7 +124,8 @@ pub(super) fn parse(text: &str, program: &'static str, ruleset: &mut Ruleset) ->
         {
             let priority = TABLES.iter().find(|(name, _)| *name == table);
             let chain = Chain {
-                hook: Hook::named(name).filter(|_| table != "nat" && !policy.starts_with('-')),
+                hook: Hook::named(name).filter(|_| !policy.starts_with('-')),
+                is_nat: table == "nat",
                 priority: priority.map_or(0, |(_, priority)| *priority),
                 drops: policy.starts_with("DROP"),
                 iptables: Some(program),

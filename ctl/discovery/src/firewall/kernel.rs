@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the host's ruleset. The kernel tells which tables exist, so a host without any needs no tool.
 
+use crate::firewall::ipsets;
 use crate::firewall::iptables;
 use crate::firewall::nftables;
 use crate::firewall::rules::Ruleset;
@@ -20,15 +21,28 @@ use std::path::Path;
 const HEADER: usize = 4;
 /// `NFTA_TABLE_NAME` and `NFTA_GEN_ID`
 const FIRST_ATTRIBUTE: u16 = 1;
+/// From `linux/netfilter/ipset/ip_set.h`.
+const IPSET_CMD_LIST: i32 = 7;
+const IPSET_PROTOCOL_MIN: u8 = 6;
+const IPSET_ATTR_PROTOCOL: u16 = 1;
+const IPSET_ATTR_SETNAME: u16 = 2;
+const IPSET_ATTR_ADT: u16 = 8;
 
 fn message_type(message: i32) -> u16 {
     (libc::NFNL_SUBSYS_NFTABLES << 8 | message) as u16
 }
 
-fn first_attribute(reply: &[u8]) -> Vec<u8> {
-    let attributes = rtnetlink::attributes(reply.get(HEADER..).unwrap_or_default());
-    let first = attributes.iter().find(|(kind, _)| *kind == FIRST_ATTRIBUTE);
-    first.map_or_else(Vec::new, |(_, payload)| payload.to_vec())
+/// Returns the attributes of a reply of nfnetlink.
+fn attributes(reply: &[u8]) -> io::Result<Vec<(u16, &[u8])>> {
+    let attributes = reply.get(HEADER..).map(rtnetlink::attributes);
+    attributes.ok_or_else(|| io::Error::other("a reply of netfilter is too short"))
+}
+
+pub(super) fn first_attribute(reply: &[u8]) -> io::Result<&[u8]> {
+    let mut all = attributes(reply)?.into_iter();
+    let first = all.find(|(kind, payload)| *kind == FIRST_ATTRIBUTE && !payload.is_empty());
+    let missing = || io::Error::other("a reply of nftables lacks its name or ID");
+    first.map(|(_, payload)| payload).ok_or_else(missing)
 }
 
 /// Returns a value that each change of the nftables ruleset changes; `None` if the kernel lacks nftables.
@@ -40,7 +54,7 @@ pub(super) fn generation() -> io::Result<Option<Vec<u8>>> {
     };
     match rtnetlink::exchange(&request) {
         Err(error) if is_missing(&error) => Ok(None),
-        reply => Ok(Some(first_attribute(&reply?))),
+        reply => Ok(Some(first_attribute(&reply?)?.to_vec())),
     }
 }
 
@@ -51,8 +65,7 @@ fn tables() -> io::Result<Vec<Option<&'static str>>> {
     }
     let kernel = Rtnetlink::connect(NlFamily::Netfilter)?;
     let request = message_type(libc::NFT_MSG_GETTABLE);
-    let program = |reply: &Vec<u8>| {
-        let name = first_attribute(reply);
+    let program = |reply: &[u8], name: &[u8]| {
         let mut known = iptables::TABLES.iter();
         known.find(|(known, _)| name.strip_suffix(b"\0") == Some(known.as_bytes()))?;
         match i32::from(*reply.first()?) {
@@ -62,7 +75,29 @@ fn tables() -> io::Result<Vec<Option<&'static str>>> {
         }
     };
     let replies = kernel.send(request, NlmF::DUMP, vec![0; HEADER])?;
-    Ok(replies.iter().map(program).collect())
+    let each = |reply: &Vec<u8>| Ok(program(reply, first_attribute(reply)?));
+    replies.iter().map(each).collect()
+}
+
+/// Returns the attributes of each member of an ipset. Programs such as Docker create sets on hosts that lack ipset(8).
+fn list_ipset(name: &str) -> io::Result<Vec<Vec<u8>>> {
+    let request = [
+        vec![0; HEADER],
+        rtnetlink::attribute(IPSET_ATTR_PROTOCOL, &[IPSET_PROTOCOL_MIN]),
+        rtnetlink::attribute(IPSET_ATTR_SETNAME, format!("{name}\0").as_bytes()),
+    ];
+    let kind = (libc::NFNL_SUBSYS_IPSET << 8 | IPSET_CMD_LIST) as u16;
+    let (kernel, mut members) = (Rtnetlink::connect(NlFamily::Netfilter)?, Vec::new());
+    for reply in kernel.send(kind, NlmF::DUMP, request.concat())? {
+        for (_, list) in attributes(&reply)?
+            .iter()
+            .filter(|(kind, _)| *kind == IPSET_ATTR_ADT)
+        {
+            let entries = rtnetlink::attributes(list).into_iter();
+            members.extend(entries.map(|(_, member)| member.to_vec()));
+        }
+    }
+    Ok(members)
 }
 
 /// Runs a firewall tool. The `PATH` of `pmigctl explain` may lack it.
@@ -107,5 +142,6 @@ pub(super) fn ruleset() -> io::Result<Ruleset> {
     for (program, text) in saved {
         iptables::parse(&text, program, &mut ruleset)?;
     }
+    ipsets::add_members(&mut ruleset, &list_ipset)?;
     Ok(ruleset)
 }

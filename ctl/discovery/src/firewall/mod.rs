@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tells what the host's firewall does with the clients of a port, be it written for nftables or iptables.
+//! Tells what the host's firewall does with the clients of a port and with outgoing packets, be it written for nftables or iptables.
 //!
 //! Hosts are compared by their verdicts, and not by their rules: those for other ports, their order, and the names of interfaces
 //! do not count.
 
+mod ipsets;
 mod iptables;
 mod kernel;
 mod nftables;
@@ -18,17 +19,22 @@ pub use openings::Openings;
 use crate::firewall::rules::Field;
 use crate::firewall::rules::Hook;
 use crate::firewall::rules::Ruleset;
+use crate::firewall::rules::Translation;
 use crate::firewall::rules::Verdict;
 use crate::firewall::verdicts::number;
 use crate::firewall::verdicts::Packet;
+use crate::firewall::verdicts::UNKNOWN_PORT;
 use nix::net::if_::if_nameindex;
 use pmig_host::addresses;
 use pmig_host::surroundings::Filter;
 use pmig_host::surroundings::FilteredPort;
+use pmig_host::surroundings::Flow;
 use pmig_host::workload::Subnet;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 use std::net::SocketAddr;
 
 /// An address at which other hosts reach this one.
@@ -106,7 +112,11 @@ impl Firewall {
     }
 
     fn filter(&self, port: &FilteredPort, entrance: &Entrance) -> Filter {
-        let verdicts = verdicts::from_hook(&self.ruleset, Hook::Ingress, packet(port, entrance));
+        let first = match port.flow {
+            Flow::Incoming => Hook::Ingress,
+            _ => Hook::Output,
+        };
+        let verdicts = verdicts::from_hook(&self.ruleset, first, packet(port, entrance));
         Filter {
             subnet: entrance.subnet,
             is_secondary: entrance.is_secondary,
@@ -121,18 +131,91 @@ impl Firewall {
         address: SocketAddr,
         target: Option<u16>,
     ) -> FilteredPort {
+        self.describe_flow(protocol, address, target, Flow::Incoming)
+    }
+
+    /// Describes the packets that a program sends, to any port.
+    pub(crate) fn describe_outgoing(&self) -> Vec<FilteredPort> {
+        let mut all = Vec::new();
+        for any in [
+            IpAddr::from(Ipv4Addr::UNSPECIFIED),
+            Ipv6Addr::UNSPECIFIED.into(),
+        ] {
+            let entrances = self.entrances_to(any);
+            if entrances
+                .iter()
+                .all(|entrance| entrance.subnet.address == any)
+            {
+                continue;
+            }
+            for flow in [Flow::Outgoing, Flow::Established] {
+                let address = SocketAddr::new(any, UNKNOWN_PORT);
+                all.extend(
+                    ["tcp", "udp"].map(|name| self.describe_flow(name, address, None, flow)),
+                );
+            }
+        }
+        all
+    }
+
+    fn describe_flow(
+        &self,
+        protocol: &str,
+        address: SocketAddr,
+        target: Option<u16>,
+        flow: Flow,
+    ) -> FilteredPort {
         let mut port = FilteredPort {
             protocol: protocol.into(),
             address,
             target,
             is_forwardable: true,
             filters: Vec::new(),
+            flow,
+            redirections: BTreeSet::new(),
         };
         for entrance in self.entrances_to(address.ip()) {
             port.filters.push(self.filter(&port, &entrance));
             port.is_forwardable &= target.is_none() || self.can_stand_in(packet(&port, &entrance));
         }
+        port.redirections = self.redirections(&port);
         port
+    }
+
+    /// See [`FilteredPort::redirections`]. A rule whose address or port is a range may lead to any.
+    fn redirections(&self, port: &FilteredPort) -> BTreeSet<String> {
+        let leads_there = |Translation { address, port: to }: &Translation| {
+            let is_local = |ip: IpAddr| ip.is_loopback() || self.addresses().any(|own| own == ip);
+            !to.is_empty()
+                && to.parse().map_or(true, |to: u16| to == port.address.port())
+                && address.parse().map_or(true, is_local)
+        };
+        let mut all = BTreeSet::new();
+        if port.flow != Flow::Incoming || port.target.is_some() {
+            return all;
+        }
+        for entrance in self.entrances_to(port.address.ip()) {
+            let mut packet = packet(port, &entrance);
+            packet.local.set_port(UNKNOWN_PORT);
+            let tables = self.ruleset.iter();
+            let tables = tables.filter(|(table, _)| verdicts::applies(table, &packet));
+            for rule in tables
+                .flat_map(|(_, chains)| chains.values())
+                .flat_map(|chain| &chain.rules)
+            {
+                if matches!(&rule.verdict, Verdict::Translate(to) if leads_there(to)) {
+                    all.extend(match verdicts::scope(rule, &packet) {
+                        (clients, _) if clients.is_empty() => None,
+                        (clients, ports) if clients == [0..=u128::MAX] => Some(ports),
+                        (clients, ports) => {
+                            let checksum = crc32c::crc32c(format!("{clients:?}").as_bytes());
+                            Some(format!("{ports} for some clients, checksum {checksum:x}"))
+                        }
+                    });
+                }
+            }
+        }
+        all
     }
 
     /// Returns whether a listener would bypass no rule of the forward hook, and [`Openings`] can get its clients through.
@@ -162,7 +245,8 @@ impl Firewall {
     fn target(&self, protocol: &str, destination: SocketAddr) -> Option<u16> {
         let packet = Packet {
             protocol,
-            destination,
+            local: destination,
+            flow: Flow::Incoming,
             interface: "",
             target: None,
         };
@@ -170,13 +254,16 @@ impl Firewall {
         let tables = tables.filter(|(table, _)| table.sees(destination.is_ipv6()));
         let chains = tables.flat_map(|(_, chains)| chains.values());
         chains.flat_map(|chain| &chain.rules).find_map(|rule| {
-            let Verdict::Translate(target) = rule.verdict else {
+            let Verdict::Translate(Translation { port, .. }) = &rule.verdict else {
                 return None;
             };
             let all = || rule.conditions.iter();
             let is_its = all().any(|condition| condition.field == Field::Port)
                 && all().all(|condition| packet.meets(condition) != Some(false));
-            is_its.then(|| target.unwrap_or(destination.port()))
+            is_its.then(|| match port.as_str() {
+                "" => destination.port(),
+                port => port.parse().unwrap_or(UNKNOWN_PORT),
+            })
         })
     }
 
@@ -190,7 +277,21 @@ impl Firewall {
     ) -> Option<String> {
         // Each host reaches its own ports, and has to let the other in.
         let hosts = BTreeSet::from_iter(self.addresses().chain(addresses.iter().copied()));
-        let compare = |theirs: &Filter, own: &Filter| first_difference(theirs, own, &hosts);
+        let others = match port.flow {
+            Flow::Incoming => "clients",
+            _ => "recipients",
+        };
+        let compare = |theirs: &Filter, own: &Filter| first_difference(theirs, own, &hosts, others);
+        let redirected = || {
+            let here = self.redirections(port);
+            let rule = port.redirections.symmetric_difference(&here).next()?;
+            let host = if here.contains(rule) {
+                "destination"
+            } else {
+                "source"
+            };
+            Some(format!("only on the {host}, NAT leads to it from {rule}"))
+        };
         let filters = port.filters.iter().cloned();
         let (arriving, mut theirs): (Vec<_>, Vec<_>) =
             filters.partition(|filter| moving.contains(&filter.subnet.address));
@@ -201,7 +302,7 @@ impl Firewall {
         // At an address that stays, the old host forwards the clients that its own firewall lets in.
         let bound = port.address.ip();
         if !bound.is_unspecified() && self.addresses().all(|own| own != bound) {
-            return of_arriving;
+            return of_arriving.or_else(|| redirected().filter(|_| !arriving.is_empty()));
         }
         let entrances = self.entrances_to(bound);
         let mut own = Vec::from_iter(entrances.iter().map(|own| self.filter(port, own)));
@@ -211,13 +312,15 @@ impl Firewall {
         of_arriving
             .or_else(|| unmatched(&theirs, &own, compare))
             .or_else(|| unmatched(&own, &theirs, |own, theirs| compare(theirs, own)))
+            .or_else(redirected)
     }
 }
 
 fn packet<'a>(port: &'a FilteredPort, entrance: &'a Entrance) -> Packet<'a> {
     Packet {
         protocol: &port.protocol,
-        destination: SocketAddr::new(entrance.subnet.address, port.address.port()),
+        local: SocketAddr::new(entrance.subnet.address, port.address.port()),
+        flow: port.flow,
         interface: &entrance.interface,
         target: port.target,
     }
@@ -238,8 +341,13 @@ fn unmatched(
     })
 }
 
-/// Describes the first client, other than the `hosts`, that gets different verdicts.
-fn first_difference(theirs: &Filter, own: &Filter, hosts: &BTreeSet<IpAddr>) -> Option<String> {
+/// Describes the first of the `others`, who are not the `hosts`, that gets different verdicts.
+fn first_difference(
+    theirs: &Filter,
+    own: &Filter,
+    hosts: &BTreeSet<IpAddr>,
+    others: &str,
+) -> Option<String> {
     fn at(filter: &Filter, client: u128) -> Option<&str> {
         let mut ranges = filter.verdicts.iter();
         let range = ranges.rfind(|(first, _)| number(*first) <= client);
@@ -254,10 +362,10 @@ fn first_difference(theirs: &Filter, own: &Filter, hosts: &BTreeSet<IpAddr>) -> 
         });
         let (there, here) = (at(theirs, start)?, at(own, start)?);
         let clients = match next {
-            None if index == 0 => "all clients".to_owned(),
-            None => format!("clients from {first} on"),
+            None if index == 0 => format!("all {others}"),
+            None => format!("{others} from {first} on"),
             Some(next) if number(*next).wrapping_sub(start) == 1 => first.to_string(),
-            Some(next) => format!("clients from {first} to before {next}"),
+            Some(next) => format!("{others} from {first} to before {next}"),
         };
         (there != here && !is_of_hosts)
             .then(|| format!("for {clients}, {there} on the source and {here} on the destination"))

@@ -8,14 +8,17 @@ use crate::firewall::rules::Hook;
 use crate::firewall::rules::Rule;
 use crate::firewall::rules::Ruleset;
 use crate::firewall::rules::Table;
+use crate::firewall::rules::Translation;
 use crate::firewall::rules::Verdict;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io;
 use std::slice;
 
 /// The statements that neither end a rule nor decide a packet's fate.
 #[rustfmt::skip]
-const WITHOUT_EFFECT: [&str; 8] = ["continue", "counter", "ct helper", "flow", "last", "log", "mangle", "notrack"];
+const WITHOUT_EFFECT: [&str; 7] = ["continue", "counter", "ct helper", "flow", "last", "log", "notrack"];
+const TRANSLATIONS: [&str; 3] = ["dnat", "redirect", "tproxy"];
 
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), Into::into)
@@ -34,6 +37,11 @@ fn has_flag(object: &Value, flag: &str) -> bool {
     list(&object["flags"]).iter().any(|found| found == flag)
 }
 
+/// Returns whether an element of a set stays until it is deleted.
+fn is_lasting(element: &&Value) -> bool {
+    element.pointer("/elem/expires").is_none()
+}
+
 /// The objects of one table.
 struct Objects<'a>(Vec<&'a Value>);
 
@@ -43,13 +51,25 @@ impl<'a> Objects<'a> {
     }
 
     /// Returns the elements of a set or map, or else the value itself.
-    fn elements(&self, value: &'a Value) -> &'a [Value] {
+    fn elements<'v>(&'v self, value: &'v Value) -> &'v [Value] {
         let name = value.as_str().and_then(|name| name.strip_prefix('@'));
         let mut sets = self.all("set").chain(self.all("map"));
         match name.and_then(|name| sets.find(|set| set["name"] == name)) {
             Some(set) => list(&set["elem"]),
             None => list(value.get("set").unwrap_or(value)),
         }
+    }
+
+    /// Returns an expression as text, with the elements of the maps that it names.
+    fn spelled(&self, value: &Value) -> String {
+        let mut spelled = text(value);
+        for map in self.all("map").filter(|map| !has_flag(map, "dynamic")) {
+            let elements = list(&map["elem"]).iter().filter(is_lasting);
+            let elements = BTreeSet::from_iter(elements.map(text));
+            let name = format!("\"@{}\"", text(&map["name"]));
+            spelled = spelled.replace(&name, &Vec::from_iter(elements).join(","));
+        }
+        spelled
     }
 
     fn conditions(&self, left: &Value, operator: &str, right: &[Value]) -> Vec<Condition> {
@@ -73,7 +93,7 @@ impl<'a> Objects<'a> {
         let key = word("/payload/field").or(word("/meta/key"));
         let field = match (header, key, word("/ct/key")) {
             _ if !["==", "!=", "in"].contains(&operator) => {
-                Field::Other(format!("{left} {operator}"))
+                Field::Other(format!("{} {operator}", self.spelled(left)))
             }
             (Some("ip" | "ip6"), Some("saddr"), _) => Field::Source,
             (Some("ip" | "ip6"), Some("daddr"), _) => Field::Destination,
@@ -89,11 +109,12 @@ impl<'a> Objects<'a> {
             _ if word("/fib/result") == Some("type") && has_flag(&left["fib"], "daddr") => {
                 Field::AddressType
             }
-            _ => Field::Other(left.to_string()),
+            _ => Field::Other(self.spelled(left)),
         };
+        let values = BTreeSet::from_iter(right.iter().filter(is_lasting).map(element));
         conditions.push(Condition {
             field,
-            values: right.iter().map(element).collect(),
+            values: Vec::from_iter(values),
             is_negated: operator == "!=",
         });
         conditions
@@ -101,7 +122,12 @@ impl<'a> Objects<'a> {
 
     /// Returns whether a rule drops the members of a set that changes by itself. Each host bans its own attackers for a while.
     fn is_ban(&self, statements: &[Value]) -> bool {
-        let is_transient = |set: &Value| has_flag(set, "timeout") || has_flag(set, "dynamic");
+        let is_transient = |set: &Value| {
+            let has_lasting = list(&set["elem"])
+                .iter()
+                .any(|element| is_lasting(&element));
+            has_flag(set, "dynamic") || has_flag(set, "timeout") && !has_lasting
+        };
         let matches = |set: &Value| {
             let name = format!("@{}", text(&set["name"]));
             let mut all = statements.iter().map(|statement| &statement["match"]);
@@ -111,34 +137,70 @@ impl<'a> Objects<'a> {
         statements.iter().any(drops) && self.all("set").any(|set| is_transient(set) && matches(set))
     }
 
-    /// Returns one rule, or one for each element of its verdict map.
-    fn rules(&self, object: &'a Value) -> Vec<Rule> {
-        if self.is_ban(list(&object["expr"])) {
-            return Vec::new();
+    /// Returns the rules that `object` amounts to: one for each change of the packet, and one for each element of a map of verdicts
+    /// or NAT addresses.
+    fn rules(&self, object: &Value) -> Vec<Rule> {
+        let mut rules = Vec::new();
+        if !self.is_ban(list(&object["expr"])) {
+            let rule = Rule {
+                comment: object["comment"].as_str().unwrap_or_default().into(),
+                identity: vec!["handle".into(), object["handle"].to_string()],
+                ..Rule::default()
+            };
+            self.expand(rule, list(&object["expr"]), &mut rules);
         }
-        let mut rule = Rule {
-            comment: object["comment"].as_str().unwrap_or_default().into(),
-            identity: vec!["handle".into(), object["handle"].to_string()],
-            ..Rule::default()
-        };
-        for statement in list(&object["expr"]) {
-            if let Some(map) = statement.get("vmap") {
-                let branch = |pair: &'a Value| {
-                    let (mut branch, key) = (rule.clone(), self.elements(&pair[0]));
-                    branch
-                        .conditions
-                        .extend(self.conditions(&map["key"], "==", key));
-                    self.add(&mut branch, &pair[1]);
-                    branch
-                };
-                return self.elements(&map["data"]).iter().map(branch).collect();
-            }
-            self.add(&mut rule, statement);
-        }
-        vec![rule]
+        rules
     }
 
-    fn add(&self, rule: &mut Rule, statement: &'a Value) {
+    fn expand(&self, mut rule: Rule, statements: &[Value], rules: &mut Vec<Rule>) {
+        for statement in statements {
+            let parts = TRANSLATIONS.map(|name| [format!("/{name}/addr"), format!("/{name}/port")]);
+            let mut maps = parts
+                .iter()
+                .flatten()
+                .filter_map(|part| Some((part.as_str(), statement.pointer(part)?.get("map")?)));
+            if let Some((part, map)) = maps.next().or(statement.get("vmap").map(|map| ("", map))) {
+                for pair in self.elements(&map["data"]) {
+                    let (mut branch, mut chosen) = (rule.clone(), statement.clone());
+                    let key = self.conditions(&map["key"], "==", self.elements(&pair[0]));
+                    branch.conditions.extend(key);
+                    if let Some(value) = chosen.pointer_mut(part) {
+                        value.clone_from(&pair[1]);
+                    }
+                    self.expand(branch, &[chosen], rules);
+                }
+                return;
+            }
+            match statement.get("mangle") {
+                Some(change) => rules.push(Rule {
+                    verdict: Verdict::Mangle(self.spelled(change)),
+                    ..rule.clone()
+                }),
+                None => self.add(&mut rule, statement),
+            }
+            if rule.verdict != Verdict::Continue {
+                break;
+            }
+        }
+        rules.push(rule);
+    }
+
+    fn translation(&self, body: &Value) -> Translation {
+        let part = |value: &Value| match value {
+            Value::Null => String::new(),
+            value => self.spelled(value),
+        };
+        let (address, port) = match list(&body["addr"]["concat"]) {
+            [address, port] => (address, port),
+            _ => (&body["addr"], &body["port"]),
+        };
+        Translation {
+            address: part(address),
+            port: part(port),
+        }
+    }
+
+    fn add(&self, rule: &mut Rule, statement: &Value) {
         for (name, body) in statement.as_object().into_iter().flatten() {
             match name.as_str() {
                 "match" => rule.conditions.extend(self.conditions(
@@ -152,9 +214,8 @@ impl<'a> Objects<'a> {
                 "return" => rule.verdict = Verdict::Return,
                 "jump" => rule.verdict = Verdict::Jump(text(&body["target"])),
                 "goto" => rule.verdict = Verdict::Goto(text(&body["target"])),
-                "dnat" => {
-                    let port = body["port"].as_u64().and_then(|port| port.try_into().ok());
-                    rule.verdict = Verdict::Translate(port);
+                name if TRANSLATIONS.contains(&name) => {
+                    rule.verdict = Verdict::Translate(self.translation(body));
                     let family = body["family"].as_str();
                     rule.conditions.extend(family.map(|family| {
                         Condition::is(Field::Family, if family == "ip" { "ipv4" } else { "ipv6" })
@@ -165,7 +226,8 @@ impl<'a> Objects<'a> {
                 name if WITHOUT_EFFECT.contains(&name) => {}
                 name => {
                     let field = Field::Other(name.into());
-                    rule.conditions.push(Condition::is(field, &text(body)));
+                    rule.conditions
+                        .push(Condition::is(field, &self.spelled(body)));
                 }
             }
         }
@@ -191,9 +253,9 @@ pub(super) fn parse(json: &str) -> io::Result<Ruleset> {
         };
         let chains = ruleset.entry(key).or_default();
         for chain in objects.all("chain") {
-            let hook = chain["hook"].as_str().filter(|_| chain["type"] == "filter");
             let parsed = Chain {
-                hook: hook.and_then(Hook::named),
+                hook: chain["hook"].as_str().and_then(Hook::named),
+                is_nat: chain["type"] == "nat",
                 priority: chain["prio"].as_i64().unwrap_or(0),
                 devices: list(&chain["dev"]).iter().map(text).collect(),
                 drops: chain["policy"] == "drop",

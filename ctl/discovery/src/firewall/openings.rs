@@ -12,6 +12,7 @@ use crate::firewall::rules::Table;
 use crate::firewall::verdicts;
 use crate::firewall::verdicts::Packet;
 use crate::firewall::Firewall;
+use pmig_host::surroundings::Flow;
 use pmig_sys::setns;
 use std::collections::BTreeSet;
 use std::io;
@@ -19,6 +20,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use std::time::Instant;
 
+/// How the comment of each rule begins.
+pub(super) const LABEL: &str = "pmig forwards for ";
 /// How often the generation of the ruleset is read, and how often the rules are in any case: iptables-legacy has none.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
 const RULES_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,7 +34,7 @@ pub(super) fn barriers<'a>(
     packet: Packet<'a>,
 ) -> impl Iterator<Item = (&'a Table, &'a String, &'a Chain)> {
     let tables = ruleset.iter();
-    let tables = tables.filter(move |(table, _)| table.sees(packet.destination.is_ipv6()));
+    let tables = tables.filter(move |(table, _)| table.sees(packet.local.is_ipv6()));
     tables.flat_map(move |(table, chains)| {
         let all = chains.iter().map(move |(name, chain)| (table, name, chain));
         all.filter(move |(_, name, chain)| {
@@ -89,9 +92,10 @@ pub(super) fn commands(
         for entrance in firewall.entrances_to(address.ip()) {
             let packet = Packet {
                 protocol: "tcp",
-                destination: SocketAddr::new(entrance.subnet.address, address.port()),
+                local: SocketAddr::new(entrance.subnet.address, address.port()),
                 interface: &entrance.interface,
                 target: None,
+                flow: Flow::Incoming,
             };
             let comment = comment(address);
             for (table, name, chain) in barriers(&firewall.ruleset, packet) {
@@ -117,6 +121,16 @@ pub(super) fn commands(
     commands
 }
 
+/// Runs all those commands.
+fn edit_rules(label: &str, wanted: &BTreeSet<SocketAddr>) -> io::Result<()> {
+    let mut result = Ok(());
+    for command in commands(&Firewall::load()?, label, wanted) {
+        let arguments = Vec::from_iter(command[1..].iter().map(String::as_str));
+        result = result.and(kernel::run(&command[0], &arguments).map(drop));
+    }
+    result
+}
+
 /// The rules for the forwarded ports of one container.
 #[derive(Debug)]
 pub struct Openings {
@@ -133,13 +147,18 @@ impl Openings {
     /// `handle` tells the container from others. If it has no published ports, the firewall is never read.
     pub fn new(handle: u32, has_published_ports: bool) -> Self {
         Self {
-            label: format!("pmig forwards for {handle}:"),
+            label: format!("{LABEL}{handle}:"),
             open: (!has_published_ports).then(BTreeSet::new),
             generation: None,
             generation_read_at: Instant::now(),
             rules_read_at: Instant::now(),
             failed_at: None,
         }
+    }
+
+    /// Deletes the rules for all containers.
+    pub fn close_all() -> io::Result<()> {
+        setns::outside(|| edit_rules(LABEL, &BTreeSet::new()))
     }
 
     /// Opens the TCP ports `wanted`, and closes the others. Call it often: it also repairs a reload of the firewall, and a failure.
@@ -170,11 +189,6 @@ impl Openings {
             return Ok(());
         }
         (self.generation, self.rules_read_at) = (generation, Instant::now());
-        let mut result = Ok(());
-        for command in commands(&Firewall::load()?, &self.label, wanted) {
-            let arguments = Vec::from_iter(command[1..].iter().map(String::as_str));
-            result = result.and(kernel::run(&command[0], &arguments).map(drop));
-        }
-        result
+        edit_rules(&self.label, wanted)
     }
 }

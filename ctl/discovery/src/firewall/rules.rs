@@ -53,8 +53,17 @@ pub(super) enum Verdict {
     Return,
     Jump(String),
     Goto(String),
-    /// DNAT, to this port if it changes.
-    Translate(Option<u16>),
+    /// DNAT or a redirection.
+    Translate(Translation),
+    /// It changes the packet or its mark as this text says, and goes on.
+    Mangle(String),
+}
+
+/// Where a packet is led. Each part is as the tool prints it, and empty if it stays or is the host's own address.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Translation {
+    pub(super) address: String,
+    pub(super) port: String,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,13 +75,15 @@ pub(super) struct Rule {
     pub(super) identity: Vec<String>,
 }
 
-/// The hooks that a client's packet passes.
+/// The hooks, in the order in which a packet passes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hook {
     Ingress,
     Prerouting,
     Input,
     Forward,
+    Output,
+    Postrouting,
 }
 
 impl Hook {
@@ -82,6 +93,8 @@ impl Hook {
             "prerouting" => Some(Self::Prerouting),
             "input" => Some(Self::Input),
             "forward" => Some(Self::Forward),
+            "output" => Some(Self::Output),
+            "postrouting" => Some(Self::Postrouting),
             _ => None,
         }
     }
@@ -89,8 +102,10 @@ impl Hook {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chain {
-    /// `None` unless it is a base chain that filters.
+    /// `None` unless it is a base chain.
     pub(super) hook: Option<Hook>,
+    /// Whether it sees only the first packet of a connection.
+    pub(super) is_nat: bool,
     pub(super) priority: i64,
     /// The interfaces of an ingress chain.
     pub(super) devices: Vec<String>,

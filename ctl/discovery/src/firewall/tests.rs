@@ -2,6 +2,9 @@
 //! Verdicts and openings, for rulesets as the tools print them.
 
 use super::*;
+use pmig_sys::rtnetlink::attribute;
+use serde_json::json;
+use serde_json::Value;
 
 /// By nft 1.0.6: it drops all input but TCP ports 80 and 8000 to 8100, and 11211 for 10.1.0.0/16 and 10.2.0.5. It has podman's DNAT
 /// from 8080 to 80 and from 15432 to 5432, and forwards to 5432 only from 10.1.0.0/16.
@@ -54,6 +57,36 @@ fn with_input(address: &str, rules: &[&str]) -> Firewall {
     let rules = String::from_iter(rules.iter().map(|rule| format!("-A INPUT {rule}\n")));
     let text = format!("*filter\n:INPUT ACCEPT [0:0]\n{rules}COMMIT\n");
     with_iptables(address, &text)
+}
+
+/// Returns a host with one chain of iptables, which accepts by default.
+fn with_chain(table: &str, chain: &str, rules: &[&str]) -> Firewall {
+    let rules = String::from_iter(rules.iter().map(|rule| format!("-A {chain} {rule}\n")));
+    with_iptables(
+        "10.0.0.1",
+        &format!("*{table}\n:{chain} ACCEPT [0:0]\n{rules}COMMIT\n"),
+    )
+}
+
+/// Returns a host with one base chain of nftables, which has a rule for each list of statements, and with this set or map.
+fn with_statements((kind, hook): (&str, &str), rules: &[Value], named: Value) -> Firewall {
+    let mut objects = vec![
+        json!({"table": {"family": "ip", "name": "t"}}),
+        json!({"chain": {"family": "ip", "table": "t", "name": "c", "type": kind, "hook": hook}}),
+        named,
+    ];
+    let rule = |expr| json!({"rule": {"family": "ip", "table": "t", "chain": "c", "expr": expr}});
+    objects.extend(rules.iter().map(rule));
+    let ruleset = nftables::parse(&json!({ "nftables": objects }).to_string());
+    host("eth0", "10.0.0.1", ruleset.expect("a ruleset"))
+}
+
+fn field(protocol: &str, name: &str) -> Value {
+    json!({"payload": {"protocol": protocol, "field": name}})
+}
+
+fn is(left: Value, right: Value) -> Value {
+    json!({"match": {"op": "==", "left": left, "right": right}})
 }
 
 fn any(port: u16) -> SocketAddr {
@@ -188,5 +221,186 @@ fn only_the_chains_in_the_way_are_opened_and_closed_again() {
             "iptables-nft --wait --table filter --delete INPUT {}",
             own.replace('"', "")
         )]
+    );
+}
+
+#[test]
+fn the_openings_of_all_containers_can_be_closed_without_their_records() {
+    let rule = |comment| format!("-p tcp --dport 80 -m comment --comment \"{comment}\" -j ACCEPT");
+    let rules = [
+        "pmig forwards for 7: 0.0.0.0:80",
+        "pmig forwards for 8: 0.0.0.0:80",
+        "web",
+    ]
+    .map(rule);
+    let firewall = with_input("10.0.0.1", &rules.each_ref().map(String::as_str));
+    let commands = openings::commands(&firewall, openings::LABEL, &BTreeSet::new());
+    assert_eq!(commands.len(), 2);
+    assert!(commands
+        .iter()
+        .all(|words| words.contains(&"--delete".into())));
+}
+
+#[test]
+fn a_short_reply_of_the_kernel_is_an_error() {
+    let reply = [vec![0; 4], attribute(1, b"filter\0")].concat();
+    assert_eq!(
+        kernel::first_attribute(&reply).expect("a name"),
+        b"filter\0"
+    );
+    for length in [0, 3, 4, 8] {
+        let error = kernel::first_attribute(&reply[..length]).expect_err("no name");
+        assert!(error.to_string().starts_with("a reply of"), "{error}");
+    }
+}
+
+#[test]
+fn the_lasting_members_of_an_ipset_are_compared() {
+    // Each has its last byte, its timeout and a count of packets.
+    let with_members = |members: &[(u8, u32, u8)]| {
+        let mut firewall = with_input("10.0.0.1", &["-m set ! --match-set friends src -j DROP"]);
+        let member = |(host, timeout, packets): &(u8, u32, u8)| {
+            let address = attribute(1, &attribute(1, &[10, 1, 0, *host]));
+            [
+                address,
+                attribute(6, &timeout.to_be_bytes()),
+                attribute(25, &[*packets; 8]),
+            ]
+            .concat()
+        };
+        let list = |name: &str| match name {
+            "friends" => Ok(vec![attribute(18, b"inner\0")]),
+            _ => Ok(members.iter().map(member).collect()),
+        };
+        ipsets::add_members(&mut firewall.ruleset, &list).expect("members");
+        firewall
+    };
+    let source = with_members(&[(1, 0, 0), (2, 0, 0)]);
+    let alike = with_members(&[(2, 0, 5), (9, 60, 0), (1, 0, 7)]);
+    assert_eq!(difference(&source, &alike, 80), None);
+    let text = difference(&source, &with_members(&[(1, 0, 0), (3, 0, 0)]), 80);
+    assert!(text.is_some_and(|text| text.contains("friends src [2 members")));
+}
+
+#[test]
+fn the_lasting_elements_of_a_set_with_timeouts_are_compared() {
+    let with_elements = |elements: Value| {
+        let set = json!({"set": {"family": "ip", "table": "t", "name": "s", "flags": ["timeout"], "elem": elements}});
+        let rule = json!([is(field("ip", "saddr"), json!("@s")), {"drop": null}]);
+        with_statements(("filter", "input"), &[rule], set)
+    };
+    let banned = json!({"elem": {"val": "10.1.0.9", "expires": 59}});
+    let (source, alike) = (json!(["10.1.0.1"]), json!(["10.1.0.1", banned]));
+    let source = with_elements(source);
+    assert_eq!(difference(&source, &with_elements(alike), 80), None);
+    let text = difference(&source, &with_elements(json!([banned])), 80);
+    assert!(text.is_some_and(|text| text.starts_with("for 10.1.0.1, drop")));
+}
+
+#[test]
+fn the_rules_that_set_a_mark_count_if_a_verdict_depends_on_it() {
+    let marking = |client: &str, verdict: &str| {
+        let map =
+            json!({"map": {"family": "ip", "table": "t", "name": "m", "elem": [[client, 1]]}});
+        let (mark, value) = (
+            json!({"meta": {"key": "mark"}}),
+            json!({"map": {"key": field("ip", "saddr"), "data": "@m"}}),
+        );
+        let rules = [
+            json!([{"mangle": {"key": mark, "value": value}}]),
+            json!([is(mark, json!(1)), {verdict: null}]),
+        ];
+        with_statements(("filter", "input"), &rules, map)
+    };
+    let differs = |client, verdict| {
+        difference(&marking("10.1.0.1", verdict), &marking(client, verdict), 80).is_some()
+    };
+    assert!(differs("10.1.0.2", "drop"));
+    assert!(!differs("10.1.0.1", "drop") && !differs("10.1.0.2", "accept"));
+}
+
+#[test]
+fn nat_that_leads_to_a_port_or_away_from_it_is_compared() {
+    let nat = |rules: &[&str]| with_chain("nat", "PREROUTING", rules);
+    let redirecting = nat(&["-p tcp --dport 80 -j REDIRECT --to-ports 8080"]);
+    assert_eq!(
+        difference(&redirecting, &nat(&[]), 8080).as_deref(),
+        Some("only on the source, NAT leads to it from port 80")
+    );
+    assert_eq!(
+        difference(&nat(&[]), &redirecting, 80).as_deref(),
+        Some("for all clients, accept on the source and NAT to :8080 on the destination")
+    );
+    let alike = nat(&["-p tcp --dport 80 -j DNAT --to-destination 10.0.0.1:8080"]);
+    for port in [80, 8080] {
+        assert_eq!(difference(&redirecting, &alike, port), None);
+    }
+    let routing = nat(&["-p tcp --dport 81 -j DNAT --to-destination 10.9.0.1:8080"]);
+    assert_eq!(difference(&nat(&[]), &routing, 8080), None);
+}
+
+#[test]
+fn dnat_to_a_range_or_by_a_map_does_not_keep_the_port() {
+    let target = |rule: Value| {
+        let firewall = with_statements(("nat", "prerouting"), &[rule], Value::Null);
+        firewall.describe_published(any(8080))[0].target
+    };
+    let port = field("tcp", "dport");
+    let to = |ports: Value| json!([is(port.clone(), json!(8080)), {"dnat": {"addr": "10.88.0.2", "port": ports}}]);
+    assert_eq!(target(to(Value::Null)), Some(8080));
+    assert_eq!(target(to(json!({"range": [80, 90]}))), Some(UNKNOWN_PORT));
+    let map = |value: Value| json!({"map": {"key": port, "data": {"set": [[8079, value], [8080, value]]}}});
+    assert_eq!(target(to(map(json!(80)))), Some(80));
+    let both = map(json!({"concat": ["10.88.0.2", 81]}));
+    assert_eq!(
+        target(json!([{"dnat": {"family": "ip", "addr": both}}])),
+        Some(81)
+    );
+    let range = "-p tcp --dport 8080 -j DNAT --to-destination 10.88.0.2:80-90";
+    let ports = with_chain("nat", "PREROUTING", &[range]).describe_published(any(8080));
+    assert_eq!(ports[0].target, Some(UNKNOWN_PORT));
+    // Any rule of the forward hook may then apply.
+    assert!(
+        !with_nftables()
+            .describe("tcp", any(8080), Some(UNKNOWN_PORT))
+            .is_forwardable
+    );
+}
+
+#[test]
+fn outgoing_packets_are_compared() {
+    let output = |rules: &[&str]| with_chain("filter", "OUTPUT", rules);
+    let first = |source: &Firewall, destination: &Firewall| {
+        let mut all = source.describe_outgoing().into_iter();
+        all.find_map(|port| Some((port.flow, destination.difference(&port, &[], &[])?)))
+    };
+    let (open, rule) = (output(&[]), "-d 10.1.0.5/32 -p tcp --dport 5432 -j REJECT");
+    let text = "for 10.1.0.5, accept on the source and (drop if port 5432, else accept) on the destination";
+    assert_eq!(
+        first(&open, &output(&[rule])),
+        Some((Flow::Outgoing, text.into()))
+    );
+    assert_eq!(
+        first(&output(&[rule]), &output(&["-o lo -j ACCEPT", rule])),
+        None
+    );
+    let harmless = [
+        "-m conntrack --ctstate INVALID -j DROP",
+        "-p icmp -j DROP",
+        "-o docker0 -j DROP",
+    ];
+    assert_eq!(first(&open, &output(&harmless)), None);
+    let mute = output(&["-m conntrack --ctstate NEW -j ACCEPT", "-j DROP"]);
+    assert_eq!(
+        first(&open, &mute).map(|(flow, _)| flow),
+        Some(Flow::Established)
+    );
+    let proxied = with_chain(
+        "nat",
+        "OUTPUT",
+        &["-p tcp --dport 80 -j REDIRECT --to-ports 3128"],
+    );
+    assert!(
+        first(&proxied, &open).is_some_and(|(_, text)| text.contains("NAT to :3128 if port 80"))
     );
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Evaluates a ruleset for the first packet of a client, for all source addresses at once.
+//! Evaluates a ruleset for a packet, for all addresses of the other end at once.
 //!
 //! A condition that cannot be decided becomes a part of the verdict's text, so equal texts mean equal treatment.
 
@@ -10,7 +10,10 @@ use crate::firewall::rules::Field;
 use crate::firewall::rules::Hook;
 use crate::firewall::rules::Rule;
 use crate::firewall::rules::Ruleset;
+use crate::firewall::rules::Table;
+use crate::firewall::rules::Translation;
 use crate::firewall::rules::Verdict;
+use pmig_host::surroundings::Flow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::net::Ipv4Addr;
@@ -43,12 +46,17 @@ const ENGINE_CHAINS: [&str; 4] = [
     "NETAVARK_FORWARD",
 ];
 
-/// Returns whether a chain of iptables only keeps banned clients out, or other bridges apart.
+/// Stands for a port in a container that a range leaves open.
+pub(super) const UNKNOWN_PORT: u16 = 0;
+
+/// Returns whether a chain of iptables only keeps banned clients out, keeps other bridges apart, or translates published ports.
 fn is_generated(chain: &str) -> bool {
     [
         "f2b-",
+        "CNI-HOSTPORT",
         "DOCKER-ISOLATION",
         "LIBVIRT_FW",
+        "NETAVARK-HOSTPORT",
         "NETAVARK_ISOLATION",
     ]
     .iter()
@@ -69,11 +77,13 @@ pub(super) fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// The first packet of a client on another host.
+/// A packet from or to another host.
 #[derive(Clone, Copy)]
 pub(super) struct Packet<'a> {
     pub(super) protocol: &'a str,
-    pub(super) destination: SocketAddr,
+    /// This host's end.
+    pub(super) local: SocketAddr,
+    pub(super) flow: Flow,
     pub(super) interface: &'a str,
     /// The port in a container, once DNAT has been applied.
     pub(super) target: Option<u16>,
@@ -81,7 +91,7 @@ pub(super) struct Packet<'a> {
 
 impl Packet<'_> {
     fn last_address(&self) -> u128 {
-        match self.destination.is_ipv6() {
+        match self.local.is_ipv6() {
             true => u128::MAX,
             false => u32::MAX.into(),
         }
@@ -102,6 +112,14 @@ impl Packet<'_> {
         values.iter().map(range).collect()
     }
 
+    /// Returns the field that has the address of the other end.
+    fn remote(&self) -> Field {
+        match self.flow {
+            Flow::Incoming => Field::Source,
+            _ => Field::Destination,
+        }
+    }
+
     /// Returns `None` if that is not known.
     pub(super) fn meets(&self, condition: &Condition) -> Option<bool> {
         let values = &condition.values;
@@ -110,32 +128,42 @@ impl Packet<'_> {
             let ranges = self.ranges(values)?;
             Some(ranges.iter().any(|range| range.contains(&wanted)))
         };
-        let is_translated = self.target.is_some();
+        let is_its_interface = || {
+            values.iter().any(|name| match name.strip_suffix('*') {
+                Some(prefix) => self.interface.starts_with(prefix),
+                None => name == self.interface,
+            })
+        };
+        let port = |port: u16| contains(Some(port).filter(|port| *port != UNKNOWN_PORT)?.into());
+        let (is_translated, is_incoming) = (self.target.is_some(), self.flow == Flow::Incoming);
         let is_met = match &condition.field {
-            Field::Family if self.destination.is_ipv6() => has("ipv6"),
+            Field::Family if self.local.is_ipv6() => has("ipv6"),
             Field::Family => has("ipv4"),
             Field::Protocol => {
                 has(self.protocol) || has(if self.protocol == "tcp" { "6" } else { "17" })
             }
-            Field::Port => contains(self.target.unwrap_or(self.destination.port()).into())?,
-            Field::OriginalPort => contains(self.destination.port().into())?,
+            Field::Port => port(self.target.unwrap_or(self.local.port()))?,
+            Field::OriginalPort => port(self.local.port())?,
+            Field::State if self.flow == Flow::Established => has("established"),
             Field::State => has("new") || (is_translated && has("dnat")),
-            Field::Destination if !is_translated => contains(number(self.destination.ip()))?,
-            Field::AddressType => has(if is_translated { "unicast" } else { "local" }),
-            Field::Input => values.iter().any(|name| match name.strip_suffix('*') {
-                Some(prefix) => self.interface.starts_with(prefix),
-                None => name == self.interface,
-            }),
-            Field::Output => {
+            field if *field == self.remote() => return None,
+            Field::Source | Field::Destination if !is_translated => {
+                contains(number(self.local.ip()))?
+            }
+            Field::AddressType if is_incoming && !is_translated => has("local"),
+            Field::AddressType => has("unicast"),
+            Field::Input => is_incoming && is_its_interface(),
+            Field::Output if is_incoming => {
                 is_translated && values.iter().any(|name| is_container_interface(name))
             }
+            Field::Output => is_its_interface(),
             Field::Source | Field::Destination | Field::Other(_) => return None,
         };
         Some(is_met != condition.is_negated)
     }
 }
 
-/// A verdict for each range of source addresses, by its first address. The first range begins at zero.
+/// A verdict for each range of remote addresses, by its first address. The first range begins at zero.
 #[derive(Clone)]
 pub(super) struct Verdicts(BTreeMap<u128, Rc<str>>);
 
@@ -151,6 +179,15 @@ impl Verdicts {
     fn at(&self, address: u128) -> Rc<str> {
         let before = self.0.range(..=address).next_back();
         before.map_or_else(|| DROP.into(), |(_, verdict)| verdict.clone())
+    }
+
+    /// Returns them for a packet with this `change`, which only a condition that is not decided can see.
+    fn after(&self, change: &str) -> Self {
+        let mut changed = self.clone();
+        for verdict in changed.0.values_mut().filter(|text| text.starts_with('(')) {
+            *verdict = shortened(format!("({change}, then {verdict})")).into();
+        }
+        changed
     }
 
     /// Gives the `sources` the verdicts of `matched`, if they meet the `undecided` conditions.
@@ -197,15 +234,15 @@ fn shortened(verdict: String) -> String {
     format!("{head}... {:x})", crc32c::crc32c(verdict.as_bytes()))
 }
 
-/// Returns the source addresses that a rule matches, and its undecided conditions as text.
-fn scope(rule: &Rule, packet: &Packet<'_>) -> (Vec<RangeInclusive<u128>>, String) {
+/// Returns the remote addresses that a rule matches, and its undecided conditions as text.
+pub(super) fn scope(rule: &Rule, packet: &Packet<'_>) -> (Vec<RangeInclusive<u128>>, String) {
     let conditions = || rule.conditions.iter();
     if conditions().any(|condition| packet.meets(condition) == Some(false)) {
         return Default::default();
     }
     let (last, mut sources, mut undecided) = (packet.last_address(), None, Vec::new());
     for condition in conditions().filter(|condition| packet.meets(condition).is_none()) {
-        let is_first_source = condition.field == Field::Source && sources.is_none();
+        let is_first_source = condition.field == packet.remote() && sources.is_none();
         match packet.ranges(&condition.values).filter(|_| is_first_source) {
             Some(ranges) if condition.is_negated => sources = Some(complement(ranges, last)),
             Some(ranges) => sources = Some(ranges),
@@ -261,7 +298,13 @@ impl Walk<'_> {
             let (sources, undecided) = scope(rule, &self.packet);
             let matched = match &rule.verdict {
                 _ if sources.is_empty() => continue,
-                Verdict::Continue | Verdict::Translate(_) => continue,
+                Verdict::Continue => continue,
+                Verdict::Mangle(change) => rest.after(change),
+                Verdict::Translate(Translation { address, port }) => {
+                    let is_other = address.parse() != Ok(self.packet.local.ip());
+                    let address = if is_other { address.as_str() } else { "" };
+                    Verdicts::all(format!("NAT to {address}:{port}").trim_end_matches(':'))
+                }
                 Verdict::Jump(target) if is_generated(target) => continue,
                 Verdict::Jump(target) if ENGINE_CHAINS.contains(&target.as_str()) => {
                     self.accepted.clone()
@@ -299,17 +342,22 @@ pub(super) fn passes(chains: &Chains, name: &str, packet: Packet<'_>) -> bool {
     chain.is_none_or(|chain| walk.base_chain(name, chain).accepts_all())
 }
 
+/// Returns whether the administrator has written `table`, for packets such as this.
+pub(super) fn applies(table: &Table, packet: &Packet<'_>) -> bool {
+    table.sees(packet.local.is_ipv6()) && !GENERATED_TABLES.contains(&&*table.name)
+}
+
 /// Returns what the base chains on the way of `packet` do with it, from the hook `first` on.
 pub(super) fn from_hook(ruleset: &Ruleset, first: Hook, packet: Packet<'_>) -> Verdicts {
     let last = packet.target.map_or(Hook::Input, |_| Hook::Forward);
+    // The destination's engine writes the DNAT rules of a container.
+    let skips_nat = packet.target.is_some() || packet.flow == Flow::Established;
     let mut on_the_way = Vec::new();
-    for (table, chains) in ruleset {
-        if !table.sees(packet.destination.is_ipv6()) || GENERATED_TABLES.contains(&&*table.name) {
-            continue;
-        }
+    for (_, chains) in ruleset.iter().filter(|(table, _)| applies(table, &packet)) {
         for (name, chain) in chains {
             let is_passed = chain.hook.is_some_and(|hook| match hook {
-                _ if hook < first => false,
+                _ if hook < first || (chain.is_nat && skips_nat) => false,
+                Hook::Output | Hook::Postrouting => packet.flow != Flow::Incoming,
                 Hook::Ingress => chain.devices.iter().any(|name| name == packet.interface),
                 Hook::Prerouting => true,
                 hook => hook == last,

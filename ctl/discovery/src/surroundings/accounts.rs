@@ -78,12 +78,16 @@ pub(super) fn of(host: &Host, service: &Service<'_>, texts: &Texts) -> io::Resul
     Ok(accounts)
 }
 
-fn exists<T>(entry: nix::Result<Option<T>>) -> io::Result<bool> {
-    match entry {
+pub(super) fn entry<T>(lookup: nix::Result<Option<T>>) -> io::Result<Option<T>> {
+    match lookup {
         // Some modules report a missing entry this way; see getpwnam_r(3).
-        Err(Errno::ENOENT | Errno::ESRCH) => Ok(false),
-        entry => Ok(entry?.is_some()),
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
+        lookup => Ok(lookup?),
     }
+}
+
+fn exists<T>(lookup: nix::Result<Option<T>>) -> io::Result<bool> {
+    Ok(entry(lookup)?.is_some())
 }
 
 /// Returns the command that creates `account` here, after those `created`. It keeps its number if that is free.

@@ -2,57 +2,54 @@
 //! Describes what a workload could notice of its host, and compares that with another host. Both happen in admission.
 //!
 //! The destination makes all refusals, since only it knows whether the workload is coming home. Home is compared with what it has
-//! recorded when the workload left, so whatever the visited host has or lacks, an unchanged home takes the workload back.
+//! recorded when the workload left, so whatever the visited host has or lacks, an unchanged home takes an unchanged workload back.
 
 mod accounts;
+mod comparison;
 mod jobs;
 mod neighbours;
 mod peers;
+mod sockets;
 mod software;
 #[cfg(test)]
 mod tests;
 mod texts;
 
+pub use comparison::Inhabitants;
+
 use crate::declarations;
+use crate::declarations::Declaration;
 use crate::firewall::Firewall;
 use crate::host::on_host;
 use crate::host::Host;
 use crate::service::Catalog;
 use crate::service::Findings;
 use crate::service::Service;
-use crate::surroundings::peers::Sockets;
+use crate::surroundings::comparison::record;
+use crate::surroundings::comparison::Comparison;
+use crate::surroundings::peers::Client;
 use crate::surroundings::peers::Wanted;
+use crate::surroundings::sockets::Sockets;
 use crate::surroundings::texts::Texts;
 use nix::unistd::gethostname;
-use pmig_core::obstacle::surroundings::FIREWALL_DIFFERS;
-use pmig_core::obstacle::surroundings::LOCAL_CLIENTS;
-use pmig_core::obstacle::surroundings::SCHEDULED_JOB;
 use pmig_host::found::Found;
+use pmig_host::logs::Log;
 use pmig_host::surroundings::Account;
-use pmig_host::surroundings::Dependent;
 use pmig_host::surroundings::Endpoint;
-use pmig_host::surroundings::FilteredPort;
 use pmig_host::surroundings::Software;
 use pmig_host::surroundings::Surroundings;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::Properties;
 use pmig_runtime::systemd::service::is_managed;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::path;
 use std::collections::BTreeSet;
+use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
-
-/// What else runs on this host, or has.
-#[derive(Debug, Default)]
-pub struct Inhabitants {
-    /// The running services, except for the host's own daemons.
-    pub services: BTreeSet<String>,
-    /// The workloads that have arrived here, as they arrived.
-    pub residents: Vec<Workload>,
-    /// Those that have left, as they left.
-    pub absent: Vec<Workload>,
-}
+use std::path::PathBuf;
 
 /// What the unit, the configuration, the scripts and the processes of a service refer to.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +57,7 @@ pub struct References {
     peers: Wanted,
     accounts: Vec<Account>,
     software: Software,
+    checksum: u32,
 }
 
 impl References {
@@ -70,17 +68,82 @@ impl References {
         findings: &Findings,
     ) -> io::Result<Self> {
         let texts = Texts::of(host, &catalog.status, service, findings)?;
+        let mut declarations = catalog.declarations.iter();
+        let has_own_code = !texts.scripts.is_empty()
+            || !software::is_packaged(catalog, service)
+            || declarations.any(|entry| entry.runs_applications && entry.covers(service.unit));
         Ok(Self {
-            peers: Wanted::of(&catalog.declarations, service, &texts),
+            peers: Wanted::of_service(&texts, has_own_code),
+            checksum: texts.checksum(),
             accounts: accounts::of(host, service, &texts)?,
             software: software::of(host, catalog, service, &findings.family, &texts)?,
         })
     }
+
+    /// `mounted` are the paths of the host that the container sees.
+    pub(crate) fn of_container(mounted: impl Iterator<Item = PathBuf>) -> Self {
+        Self {
+            peers: Wanted::of_container(mounted.collect()),
+            ..Self::default()
+        }
+    }
 }
 
-fn record<'a>(workloads: &'a [Workload], workload: &Workload) -> Option<&'a Workload> {
-    let mut all = workloads.iter();
-    all.find(|other| other.name == workload.name && other.lineage == workload.lineage)
+/// Returns the services that are linked to start at boot, or with another unit.
+pub fn enabled() -> io::Result<BTreeSet<String>> {
+    on_host(neighbours::enabled)
+}
+
+fn scheduled_jobs(host: &Host) -> io::Result<Vec<jobs::Job>> {
+    let query = |unit: Option<&str>, wanted: &str| match is_managed() {
+        true => manager::properties(unit, wanted),
+        false => Ok(Properties::new()),
+    };
+    manager::with_one_connection(|| jobs::all(host, query))
+}
+
+/// Returns whether one of `pids` is in the network namespace of the calling thread.
+fn shares_network(pids: &[u32]) -> io::Result<bool> {
+    let network = Some(fs::read_link("/proc/thread-self/ns/net")?);
+    for pid in pids {
+        if fs::read_link(path::of(*pid, "ns/net")).unless_gone()? == network {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Takes the declared maildrops out of the data of `workload`. Returns the commands that this host loses with it all the same.
+fn keep_maildrops(
+    host: &Host,
+    declarations: &[Declaration],
+    workload: &mut Workload,
+) -> io::Result<Vec<String>> {
+    let mut commands = Vec::new();
+    for entry in declarations
+        .iter()
+        .filter(|entry| entry.covers(&workload.name))
+    {
+        commands.extend_from_slice(&entry.commands);
+        let directory = entry.maildrop.as_ref().map(|path| host.resolve(path));
+        let Some(directory) = directory.transpose()?.flatten() else {
+            continue;
+        };
+        for item in workload
+            .items
+            .iter_mut()
+            .filter(|item| item.covers(&directory.path))
+        {
+            let part = directory.path.strip_prefix(&item.path);
+            item.excluded.push(part.map_err(io::Error::other)?.into());
+            item.excluded.sort();
+            workload
+                .maildrops
+                .push(Log::new(&directory.path, &directory.metadata)?);
+        }
+    }
+    commands.retain(|_| workload.maildrops.is_empty());
+    Ok(commands)
 }
 
 /// Adds its surroundings to `workload`, which has its lineage. `published` are the ports of a container.
@@ -92,6 +155,8 @@ pub fn describe(
     inhabitants: &Inhabitants,
 ) -> io::Result<()> {
     let surroundings = on_host(|host| {
+        let declarations = declarations::load(host)?;
+        let commands = keep_maildrops(host, &declarations, workload)?;
         let (sockets, firewall) = (Sockets::read(host)?, Firewall::load()?);
         let own = sockets.of(pids)?;
         let mut ports = Vec::new();
@@ -100,7 +165,7 @@ pub fn describe(
         }
         let mut listeners = own.endpoints();
         for address in published {
-            listeners.insert(Endpoint::Tcp(address.port()));
+            listeners.extend([Endpoint::Tcp, Endpoint::Udp].map(|kind| kind(address.port())));
             if !address.ip().is_loopback() {
                 ports.extend(firewall.describe_published(*address));
             }
@@ -108,24 +173,29 @@ pub fn describe(
         let mut software = references.software;
         let is_brought = |path: &_| workload.items.iter().any(|item| item.covers(path));
         software.programs.retain(|path| !is_brought(path));
-        let query = |unit: Option<&str>, wanted: &str| match is_managed() {
-            true => manager::properties(unit, wanted),
-            false => Ok(Properties::new()),
+        let client = Client {
+            wanted: &references.peers,
+            sockets: &own,
+            listeners: &listeners,
+            has_hosts_network: shares_network(pids)?,
         };
-        let scheduled = manager::with_one_connection(|| jobs::all(host, query))?;
-        let neighbours = neighbours::running()?;
-        let declarations = declarations::load(host)?;
         Ok(Surroundings {
             home: home(workload, inhabitants)?,
             addresses: firewall.addresses().collect(),
-            peers: sockets.peers(host, &references.peers, &own, inhabitants)?,
+            peers: client.peers(host, &sockets, &declarations, inhabitants)?,
+            outgoing: match client.has_hosts_network {
+                true => firewall.describe_outgoing(),
+                false => Vec::new(),
+            },
             listeners,
             ports,
             accounts: references.accounts,
             software,
-            jobs: jobs::using(host, &scheduled, workload)?,
-            clients: jobs::local_clients(&declarations, workload, &neighbours, &scheduled),
-            neighbours,
+            checksum: references.checksum,
+            jobs: jobs::using(host, &scheduled_jobs(host)?, workload)?,
+            commands,
+            neighbours: neighbours::running()?,
+            enabled: inhabitants.enabled.clone(),
         })
     })?;
     workload.surroundings = Some(Box::new(surroundings));
@@ -139,88 +209,6 @@ fn home(workload: &Workload, inhabitants: &Inhabitants) -> io::Result<String> {
     match arrived.and_then(|arrived| arrived.surroundings.as_ref()) {
         Some(earlier) => Ok(earlier.home.clone()),
         None => Ok(gethostname()?.to_string_lossy().into_owned()),
-    }
-}
-
-/// The two descriptions with which a destination compares itself.
-#[derive(Clone, Copy)]
-struct Comparison<'a> {
-    workload: &'a Workload,
-    source: &'a Surroundings,
-    /// What the destination has recorded when the workload left, if it is its home.
-    former: Option<&'a Surroundings>,
-}
-
-impl<'a> Comparison<'a> {
-    /// Returns `None` if there is nothing to compare.
-    fn new(workload: &'a Workload, absent: &'a [Workload], host_name: &str) -> Option<Self> {
-        let source = workload.surroundings.as_deref()?;
-        let left = record(absent, workload);
-        let former = left.and_then(|left| left.surroundings.as_deref());
-        // A temporary drain has sent it away before pmig kept that record.
-        let is_awaited =
-            |left: &Workload| left.returns_to.is_some() && left.returns_to == workload.returns_to;
-        if former.is_none() && left.is_some_and(is_awaited) {
-            return None;
-        }
-        Some(Self {
-            workload,
-            source,
-            former: former.filter(|_| source.home == host_name),
-        })
-    }
-
-    /// Returns what the destination has to provide.
-    fn expected(&self) -> &'a Surroundings {
-        self.former.unwrap_or(self.source)
-    }
-
-    /// Returns whether a temporary drain ends. Otherwise a port or peer that is new since it left is compared as anywhere else.
-    fn is_recall(&self) -> bool {
-        self.workload.returns_to.is_some()
-    }
-
-    fn moves_along(&self, name: &str) -> bool {
-        let workload = self.workload;
-        workload.name == name
-            || workload.unit.as_deref() == Some(name)
-            || workload.group.iter().any(|member| member.name == name)
-    }
-
-    fn firewall(&self, firewall: &Firewall, moving: &[IpAddr]) -> Vec<Found> {
-        let mut found = Vec::<Found>::new();
-        for port in &self.source.ports {
-            let is_same = |other: &&FilteredPort| {
-                (&other.protocol, other.address) == (&port.protocol, port.address)
-            };
-            let has_changed = |former: &Surroundings| {
-                let before = former.ports.iter().find(is_same);
-                before.map_or(!self.is_recall(), |before| {
-                    let difference = firewall.difference(before, &former.addresses, moving);
-                    difference.is_some()
-                })
-            };
-            let difference = firewall.difference(port, &self.source.addresses, moving);
-            if let Some(text) = difference.filter(|_| self.former.is_none_or(has_changed)) {
-                let object = format!("{} {} ({text})", port.protocol.to_uppercase(), port.address);
-                found.push(Found::new(&FIREWALL_DIFFERS, object));
-            }
-        }
-        found
-    }
-
-    /// Refuses what stays on the source, and would fail there. A visited host has its own data back when the workload goes home.
-    fn dependents(&self) -> Vec<Found> {
-        let stays = |other: &&Dependent| self.former.is_none() && !self.moves_along(&other.unit);
-        let mut found = Vec::new();
-        for (obstacle, all) in [
-            (&SCHEDULED_JOB, &self.source.jobs),
-            (&LOCAL_CLIENTS, &self.source.clients),
-        ] {
-            let staying = all.iter().filter(stays);
-            found.extend(staying.map(|other| Found::new(obstacle, &other.description)));
-        }
-        found
     }
 }
 
@@ -244,14 +232,16 @@ pub fn compare(
         return Ok(Vec::new());
     };
     on_host(|host| {
-        let mut found = software::compare(host, &[], &comparison.expected().software)?;
-        found.extend(accounts::compare(&comparison.expected().accounts)?);
-        if !comparison.source.ports.is_empty() {
+        let (accounts, software) = comparison.expected();
+        let mut found = software::compare(host, &[], &software)?;
+        found.extend(accounts::compare(accounts)?);
+        if !comparison.source.ports.is_empty() || !comparison.source.outgoing.is_empty() {
             found.extend(comparison.firewall(&Firewall::load()?, moving));
         }
         found.extend(peers::compare(host, comparison, inhabitants)?);
         found.extend(neighbours::compare(host, comparison, inhabitants)?);
-        found.extend(comparison.dependents());
+        found.extend(jobs::compare(host, comparison, &scheduled_jobs(host)?)?);
+        found.extend(comparison.commands());
         Ok(found)
     })
 }

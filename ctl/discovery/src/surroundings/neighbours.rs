@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Refuses data that would arrive at a path which a running service of the destination uses.
+//! Refuses data that would arrive at a path which a service of the destination uses, now or after its next boot.
 
 use crate::claim::Sign;
 use crate::host::existing;
 use crate::host::Host;
 use crate::layout::classify;
+use crate::layout::name_of;
 use crate::layout::Class;
 use crate::processes::Processes;
 use crate::service::Catalog;
 use crate::service::Service;
 use crate::service::PROPERTIES;
-use crate::surroundings::Comparison;
-use crate::surroundings::Inhabitants;
+use crate::surroundings::comparison::Comparison;
+use crate::surroundings::comparison::Inhabitants;
 use pmig_core::obstacle::surroundings::DATA_EXPOSED;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
@@ -22,7 +23,15 @@ use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::path::PathBuf;
+
+/// Where the administrator and the generators enable units.
+const UNIT_DIRECTORIES: [&str; 3] = [
+    "/etc/systemd/system",
+    "/run/systemd/generator",
+    "/run/systemd/generator.late",
+];
 
 /// Returns the system services that have a process.
 pub(super) fn running() -> io::Result<BTreeSet<String>> {
@@ -33,6 +42,24 @@ pub(super) fn running() -> io::Result<BTreeSet<String>> {
         .filter_map(service::name_of)
         .map(Into::into)
         .collect())
+}
+
+/// Returns the services that another unit is made to pull in.
+pub(super) fn enabled(host: &Host) -> io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for directory in UNIT_DIRECTORIES {
+        for links in host.children(Path::new(directory))? {
+            if name_of(&links).ends_with(".wants") {
+                names.extend(
+                    host.children(&links)?
+                        .iter()
+                        .map(|link| name_of(link).to_owned()),
+                );
+            }
+        }
+    }
+    names.retain(|name| name.ends_with(".service") && !name.ends_with("@.service"));
+    Ok(names)
 }
 
 /// Returns whether the arrival of `item` leaves its path as it is.
@@ -68,7 +95,11 @@ pub(super) fn exposed(
         match inner.or(outer) {
             Some(path) if !is_here(host, item)? => {
                 let (item, path) = (item.path.display(), path.display());
-                let object = format!("{item} ({} uses {path})", neighbour.unit);
+                let when = match neighbour.processes[..] {
+                    [] => " from the next boot on",
+                    _ => "",
+                };
+                let object = format!("{item} ({} uses {path}{when})", neighbour.unit);
                 found.push(Found::new(&DATA_EXPOSED, object));
             }
             _ => {}
@@ -89,7 +120,19 @@ pub(super) fn compare(
         let former = comparison.former;
         !comparison.moves_along(unit) && former.is_none_or(|own| !own.neighbours.contains(*unit))
     };
-    let units = Vec::from_iter(inhabitants.services.iter().filter(is_stranger));
+    // One that the source starts too makes no difference: a spare has the source's packages. One that has left is fenced.
+    let starts_only_here = |unit: &&String| {
+        let mut others = [comparison.source].into_iter().chain(comparison.former);
+        let mut absent = inhabitants.absent.iter();
+        !others.any(|other| other.enabled.contains(*unit) || other.neighbours.contains(*unit))
+            && !absent.any(|workload| workload.unit.as_ref() == Some(*unit))
+    };
+    let stopped = inhabitants.enabled.difference(&inhabitants.services);
+    let units = inhabitants
+        .services
+        .iter()
+        .chain(stopped.filter(starts_only_here));
+    let units = Vec::from_iter(units.filter(is_stranger));
     let mut found = Vec::new();
     if items.is_empty() || units.is_empty() {
         return Ok(found);
@@ -100,10 +143,16 @@ pub(super) fn compare(
         let own = processes.iter();
         let neighbour = Service {
             unit,
-            properties: manager::properties(Some(unit), PROPERTIES)?,
+            properties: manager::properties(Some(unit), &format!("{PROPERTIES},LoadState,Type"))?,
             processes: own.filter(|own| own.unit.as_ref() == Some(unit)).collect(),
         };
-        found.extend(exposed(host, &catalog, &neighbour, &items)?);
+        // Such as `postgresql.service`, which only stands for its clusters.
+        let serves_nothing = neighbour.processes.is_empty()
+            && (neighbour.setting("LoadState") != "loaded"
+                || neighbour.has_packaged_unit() && neighbour.setting("Type") == "oneshot");
+        if !serves_nothing {
+            found.extend(exposed(host, &catalog, &neighbour, &items)?);
+        }
     }
     Ok(found)
 }

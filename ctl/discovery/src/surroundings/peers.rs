@@ -1,60 +1,57 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the servers that a workload reaches on its own host, and refuses it unless the same ones answer on the destination.
+//! Finds the servers that a workload can reach on its own host, and refuses it unless the same ones answer on the destination.
+//!
+//! No text tells all that a program connects to. So every listener of another workload counts, and what the texts name decides only
+//! whether it is also a difference if nothing answers on the destination; see [`Usage`]. The listeners of users' jobs count only if
+//! they are named, or any user could hold every service back.
 
 use crate::declarations::Declaration;
-use crate::host::existing;
 use crate::host::Host;
-use crate::mentions::commands_in;
 use crate::mentions::word_pairs_in;
-use crate::service::Service;
+use crate::surroundings::comparison::Comparison;
+use crate::surroundings::comparison::Inhabitants;
+use crate::surroundings::sockets::socket_file;
+use crate::surroundings::sockets::Sockets;
 use crate::surroundings::texts::Texts;
-use crate::surroundings::Comparison;
-use crate::surroundings::Inhabitants;
 use pmig_core::obstacle::surroundings::LOCAL_PEER;
 use pmig_host::found::Found;
-use pmig_host::paths::path_of;
 use pmig_host::process::ProcessFacts;
 use pmig_host::surroundings::Endpoint;
 use pmig_host::surroundings::Peer;
 use pmig_host::surroundings::Server;
+use pmig_host::surroundings::Usage;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::service;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs::names;
-use pmig_sys::procfs::path;
-use pmig_sys::procfs::tasks;
-use procfs::net::TcpNetEntries;
-use procfs::net::TcpState;
-use procfs::net::UdpNetEntries;
-use procfs::FromReadSI;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
-/// The ports at which any host's server will do: mail relays and resolvers.
-const INTERCHANGEABLE_PORTS: [u16; 3] = [25, 53, 587];
+const SMTP: Endpoint = Endpoint::Tcp(25);
+/// Where any host's server will do: mail relays and resolvers.
+const RELAYS: [Endpoint; 3] = [SMTP, Endpoint::Tcp(53), Endpoint::Udp(53)];
+/// That of a mail relay, or of a server that also has mailboxes.
+const SUBMISSION: Endpoint = Endpoint::Tcp(587);
 /// The sockets of the host's own daemons that systemd may hold.
 const HOST_SOCKETS: [&str; 3] = ["/run/dbus", "/run/docker.sock", "/run/systemd"];
 /// The processes that hold the published ports of containers.
 const ENGINE_PROCESSES: [&str; 3] = ["conmon", "docker-proxy", "dockerd"];
-/// From here on, a UDP socket without a peer is taken for a client's.
-const FIRST_EPHEMERAL_PORT: u16 = 32768;
-/// `__SO_ACCEPTCON`, as `/proc/net/unix` prints it.
-const UNIX_LISTENING: &str = "00010000";
 
-/// The endpoints that the texts of a service name.
+/// What tells where a workload connects to.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wanted {
     /// The ports that follow a loopback address.
     named: BTreeSet<u16>,
-    /// The ports without a host, and the default ports of clients. They count if a server of the source listens there.
+    /// The ports without a host. They count if a server of the source listens there.
     possible: BTreeSet<u16>,
     /// Any of them may be a socket file.
     paths: BTreeSet<PathBuf>,
+    /// Whether it runs code that no package has. A packaged daemon has its peers in its configuration.
+    has_own_code: bool,
+    /// The files of the host that a container sees.
+    mounted: Option<Vec<PathBuf>>,
 }
 
 fn is_loopback(word: &str) -> bool {
@@ -62,9 +59,18 @@ fn is_loopback(word: &str) -> bool {
 }
 
 impl Wanted {
-    pub(super) fn of(declarations: &[Declaration], service: &Service<'_>, texts: &Texts) -> Self {
+    pub(super) fn of_container(mounted: Vec<PathBuf>) -> Self {
+        Self {
+            has_own_code: true,
+            mounted: Some(mounted),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn of_service(texts: &Texts, has_own_code: bool) -> Self {
         let mut wanted = Self {
             paths: texts.paths.clone(),
+            has_own_code,
             ..Self::default()
         };
         let is_static = |path: &PathBuf| path.starts_with("/usr") || path.starts_with("/etc");
@@ -87,203 +93,34 @@ impl Wanted {
                 }
             }
         }
-        let words = BTreeSet::from_iter(texts.scripts.iter().flat_map(|text| commands_in(text)));
-        // Packaged units are ordered after all that they might use.
-        let after = Some(service.setting("After")).filter(|_| !service.has_packaged_unit());
-        for server in declarations {
-            let mut after = after.unwrap_or_default().split_whitespace();
-            if server.clients.iter().any(|name| words.contains(&**name))
-                || after.any(|unit| server.covers(unit))
-            {
-                wanted.possible.extend(server.port);
-            }
-        }
         wanted
     }
 }
 
-#[derive(Clone)]
-enum Socket {
-    TcpListener(SocketAddr),
-    UdpServer(SocketAddr),
-    UnixListener(PathBuf),
-    /// A TCP connection to this port of the loopback interface.
-    Connection(u16),
+/// Who answers at an endpoint.
+struct Listener {
+    server: Server,
+    /// Whether it is a service or container, here or behind a forwarded port, and none of the host's own daemons.
+    is_workload: bool,
 }
 
-impl Socket {
-    /// Returns where local clients reach it.
-    fn endpoint(&self) -> Option<Endpoint> {
-        match self {
-            Self::TcpListener(address) => {
-                let ip = address.ip().to_canonical();
-                (ip.is_loopback() || ip.is_unspecified()).then_some(Endpoint::Tcp(address.port()))
-            }
-            Self::UnixListener(path) => Some(Endpoint::Unix(path.clone())),
-            Self::UdpServer(_) | Self::Connection(_) => None,
+fn listeners(
+    sockets: &Sockets,
+    inhabitants: &Inhabitants,
+) -> io::Result<BTreeMap<Endpoint, Listener>> {
+    let (mut processes, mut all) = (ProcessFacts::all()?, BTreeMap::new());
+    // systemd has the listeners of socket units too.
+    processes.sort_by_key(|process| process.pid == 1);
+    for process in processes {
+        for endpoint in sockets.of(&[process.pid])?.endpoints() {
+            all.entry(endpoint)
+                .or_insert_with_key(|endpoint| listener(&process, endpoint, inhabitants));
         }
     }
+    Ok(all)
 }
 
-/// Sockets of the host's network namespace, each with its inode number.
-pub(super) struct Sockets(Vec<(u64, Socket)>);
-
-fn tables<T: FromReadSI>(names: [&str; 2]) -> io::Result<Vec<T>> {
-    let mut tables = Vec::new();
-    for name in names {
-        if let Some(text) = fs::read(path::net(name)).unless_gone()? {
-            let table = T::from_read(&text[..], procfs::current_system_info());
-            tables.push(table.map_err(io::Error::other)?);
-        }
-    }
-    Ok(tables)
-}
-
-fn socket_inodes(pid: u32) -> io::Result<Vec<u64>> {
-    let mut inodes = Vec::new();
-    for link in tasks::fd_links(pid)? {
-        let target = fs::read_link(link).unless_unreadable()?;
-        inodes.extend(target.and_then(pmig_sys::procfs::socket_inode));
-    }
-    Ok(inodes)
-}
-
-/// Returns the path without symlinks of the socket file that `path` leads to.
-fn socket_file(host: &Host, path: &std::path::Path) -> io::Result<Option<PathBuf>> {
-    // A dead server would block the lookup.
-    if host.remote_mount(path)?.is_some() || host.lstat(path)?.is_none() {
-        return Ok(None);
-    }
-    let metadata = existing(fs::metadata(path), path)?;
-    match metadata.is_some_and(|metadata| metadata.file_type().is_socket()) {
-        true => existing(fs::canonicalize(path), path),
-        false => Ok(None),
-    }
-}
-
-impl Sockets {
-    pub(super) fn read(host: &Host) -> io::Result<Self> {
-        let mut all = Vec::new();
-        for table in tables::<TcpNetEntries>(["tcp", "tcp6"])? {
-            all.extend(table.0.into_iter().filter_map(|entry| {
-                let is_local = entry.remote_address.ip().to_canonical().is_loopback();
-                let socket = match entry.state {
-                    TcpState::Listen => Socket::TcpListener(entry.local_address),
-                    _ if is_local => Socket::Connection(entry.remote_address.port()),
-                    _ => return None,
-                };
-                Some((entry.inode, socket))
-            }));
-        }
-        for table in tables::<UdpNetEntries>(["udp", "udp6"])? {
-            let servers = table.0.into_iter().filter(|entry| {
-                entry.remote_address.port() == 0
-                    && entry.local_address.port() < FIRST_EPHEMERAL_PORT
-            });
-            all.extend(servers.map(|entry| (entry.inode, Socket::UdpServer(entry.local_address))));
-        }
-        for line in pmig_sys::procfs::read_to_string(path::net("unix"))?.lines() {
-            let fields = Vec::from_iter(line.split_ascii_whitespace());
-            let [_, _, _, UNIX_LISTENING, _, _, inode, name] = fields[..] else {
-                continue;
-            };
-            let name = names::unescape(name);
-            // Some are bound through a symlink, such as `/var/run`.
-            let file = match name.starts_with(b"/") {
-                true => socket_file(host, path_of(&name)).unless_unreadable()?,
-                false => None,
-            };
-            let socket = file.flatten().map(Socket::UnixListener);
-            all.extend(inode.parse().ok().zip(socket));
-        }
-        Ok(Self(all))
-    }
-
-    /// Returns those of the processes `pids`.
-    pub(super) fn of(&self, pids: &[u32]) -> io::Result<Self> {
-        let mut inodes = BTreeSet::new();
-        for pid in pids {
-            inodes.extend(socket_inodes(*pid)?);
-        }
-        let own = self.0.iter().filter(|(inode, _)| inodes.contains(inode));
-        Ok(Self(own.cloned().collect()))
-    }
-
-    pub(super) fn endpoints(&self) -> BTreeSet<Endpoint> {
-        let all = self.0.iter();
-        all.filter_map(|(_, socket)| socket.endpoint()).collect()
-    }
-
-    /// Returns the protocols and addresses at which other hosts may reach them.
-    pub(super) fn exposed(&self) -> BTreeSet<(&'static str, SocketAddr)> {
-        let mut all = BTreeSet::new();
-        for (_, socket) in &self.0 {
-            let (protocol, address) = match socket {
-                Socket::TcpListener(address) => ("tcp", address),
-                Socket::UdpServer(address) => ("udp", address),
-                _ => continue,
-            };
-            let (ip, port) = (address.ip().to_canonical(), address.port());
-            if !ip.is_loopback() {
-                all.insert((protocol, (ip, port).into()));
-            }
-            // procfs does not tell whether it has `IPV6_V6ONLY`.
-            if ip.is_unspecified() {
-                all.insert((protocol, (Ipv4Addr::UNSPECIFIED, port).into()));
-            }
-        }
-        all
-    }
-
-    /// Returns who answers at each of the `endpoints`.
-    fn servers(
-        &self,
-        endpoints: BTreeSet<Endpoint>,
-        inhabitants: &Inhabitants,
-    ) -> io::Result<Vec<Peer>> {
-        let mut holders = Vec::new();
-        if !endpoints.is_disjoint(&self.endpoints()) {
-            for process in ProcessFacts::all()? {
-                holders.push((self.of(&[process.pid])?.endpoints(), process));
-            }
-        }
-        let peer = |endpoint: Endpoint| {
-            let holders = holders.iter().filter(|(held, _)| held.contains(&endpoint));
-            // systemd has the listeners of socket units too.
-            let holder = holders.min_by_key(|(_, process)| process.pid == 1);
-            Peer {
-                server: holder.map(|(_, process)| server(process, &endpoint, inhabitants)),
-                endpoint,
-            }
-        };
-        Ok(endpoints.into_iter().map(peer).collect())
-    }
-
-    /// Returns the peers of the workload that has the sockets `own`.
-    pub(super) fn peers(
-        &self,
-        host: &Host,
-        wanted: &Wanted,
-        own: &Self,
-        inhabitants: &Inhabitants,
-    ) -> io::Result<Vec<Peer>> {
-        let connected = own.0.iter().filter_map(|(_, socket)| match socket {
-            Socket::Connection(port) => Some(port),
-            _ => None,
-        });
-        let ports = wanted.possible.iter().chain(connected);
-        let mut endpoints = BTreeSet::from_iter(ports.copied().map(Endpoint::Tcp));
-        for path in &wanted.paths {
-            let file = socket_file(host, path).unless_unreadable()?;
-            endpoints.extend(file.flatten().map(Endpoint::Unix));
-        }
-        endpoints = &endpoints & &self.endpoints();
-        endpoints.extend(wanted.named.iter().copied().map(Endpoint::Tcp));
-        self.servers(&endpoints - &own.endpoints(), inhabitants)
-    }
-}
-
-fn server(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitants) -> Server {
+fn listener(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitants) -> Listener {
     let has_it = |workload: &&Workload| {
         let surroundings = workload.surroundings.as_ref();
         surroundings.is_some_and(|own| own.listeners.contains(endpoint))
@@ -312,12 +149,113 @@ fn server(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitants)
         Some(workload) => &workload.name,
         None => unit.filter(|_| !is_engine).unwrap_or(&holder.comm),
     };
-    Server {
-        name: name.into(),
-        lineage: known.map(|workload| workload.lineage.clone()),
-        is_forwarded: is_agent && known.is_some(),
-        is_interchangeable: (is_hosts && !is_engine && known.is_none())
-            || matches!(endpoint, Endpoint::Tcp(port) if INTERCHANGEABLE_PORTS.contains(port)),
+    let is_forwarded = is_agent && known.is_some();
+    Listener {
+        server: Server {
+            name: name.into(),
+            lineage: known.map(|workload| workload.lineage.clone()),
+            is_forwarded,
+            is_interchangeable: (is_hosts && !is_engine && known.is_none())
+                || RELAYS.contains(endpoint)
+                || *endpoint == SUBMISSION,
+        },
+        is_workload: match is_engine {
+            true => holder.uid == 0 && !matches!(endpoint, Endpoint::Unix(_)),
+            false => is_forwarded || inhabitants.processes.contains(&holder.pid),
+        },
+    }
+}
+
+/// A workload, as a client of its host's servers.
+pub(super) struct Client<'a> {
+    pub(super) wanted: &'a Wanted,
+    /// Its own sockets in the host's network namespace.
+    pub(super) sockets: &'a Sockets,
+    /// Its own endpoints.
+    pub(super) listeners: &'a BTreeSet<Endpoint>,
+    pub(super) has_hosts_network: bool,
+}
+
+impl Client<'_> {
+    /// Returns the endpoints that it is known to use. It may name a port at which nothing is `listening`.
+    fn known(&self, host: &Host, listening: &BTreeSet<Endpoint>) -> io::Result<BTreeSet<Endpoint>> {
+        let ports = self.wanted.possible.iter().copied();
+        let ports = ports.chain(self.sockets.connected());
+        let mut endpoints = BTreeSet::from_iter(ports.map(Endpoint::Tcp));
+        for path in &self.wanted.paths {
+            let file = socket_file(host, path).unless_unreadable()?;
+            endpoints.extend(file.flatten().map(Endpoint::Unix));
+        }
+        endpoints = &endpoints & listening;
+        endpoints.extend(self.wanted.named.iter().copied().map(Endpoint::Tcp));
+        Ok(endpoints)
+    }
+
+    /// Returns `None` if it cannot reach `endpoint`. `is_exposed` says that other hosts can, and `is_default` that clients
+    /// connect there unless they are told otherwise.
+    fn usage(&self, endpoint: &Endpoint, is_exposed: bool, is_default: bool) -> Option<Usage> {
+        let is_reached = match (endpoint, &self.wanted.mounted) {
+            (Endpoint::Unix(path), Some(mounted)) if path.is_absolute() => {
+                mounted.iter().any(|top| path.starts_with(top))
+            }
+            (Endpoint::Unix(path), None) if path.is_absolute() => true,
+            // It reaches such a port by way of its gateway.
+            _ if !self.has_hosts_network => {
+                return (is_exposed && is_default).then_some(Usage::Possible)
+            }
+            _ => true,
+        };
+        is_reached.then_some(
+            match self.wanted.has_own_code && (is_default || !is_exposed) {
+                true => Usage::Likely,
+                false => Usage::Possible,
+            },
+        )
+    }
+
+    /// Returns its peers among all `sockets` of the host.
+    pub(super) fn peers(
+        &self,
+        host: &Host,
+        sockets: &Sockets,
+        declarations: &[Declaration],
+        inhabitants: &Inhabitants,
+    ) -> io::Result<Vec<Peer>> {
+        let (known, exposed) = (self.known(host, &sockets.endpoints())?, sockets.exposed());
+        let all = listeners(sockets, inhabitants)?;
+        let relays = RELAYS.iter().filter_map(|endpoint| all.get(endpoint));
+        let mut relays = Vec::from_iter(relays.map(|relay| relay.server.name.as_str()));
+        relays.retain(|name| !ENGINE_PROCESSES.contains(name));
+        let peer = |endpoint: &Endpoint, usage| Peer {
+            endpoint: endpoint.clone(),
+            server: all.get(endpoint).map(|listener| listener.server.clone()),
+            usage,
+        };
+        let mut peers = Vec::from_iter(known.iter().map(|endpoint| peer(endpoint, Usage::Known)));
+        for (
+            endpoint,
+            Listener {
+                server,
+                is_workload,
+            },
+        ) in &all
+        {
+            // Programs expect a mail relay, although any will do. They find the resolver in the host's configuration.
+            let is_of_host = !is_workload || relays.contains(&server.name.as_str());
+            if known.contains(endpoint) || (is_of_host && *endpoint != SMTP) {
+                continue;
+            }
+            let is_exposed = exposed.iter().any(|(protocol, address)| match *protocol {
+                "tcp" => *endpoint == Endpoint::Tcp(address.port()),
+                _ => *endpoint == Endpoint::Udp(address.port()),
+            });
+            let mut ports = declarations.iter().filter_map(|server| server.port);
+            let is_default = ports.any(|port| *endpoint == Endpoint::Tcp(port));
+            let usage = self.usage(endpoint, is_exposed, is_default || *endpoint == SMTP);
+            peers.extend(usage.map(|usage| peer(endpoint, usage)));
+        }
+        peers.retain(|peer| !self.listeners.contains(&peer.endpoint));
+        Ok(peers)
     }
 }
 
@@ -333,7 +271,12 @@ pub(super) fn difference(
             (there.is_interchangeable && here.is_interchangeable)
                 || (there.lineage.is_some() && there.lineage == here.lineage)
         }
-        (Some(_), None) => false,
+        (Some(there), None) => match peer.usage {
+            Usage::Known => false,
+            // A home that recalls during its boot may not have started its mail relay yet.
+            Usage::Likely => there.is_interchangeable && comparison.former.is_some(),
+            Usage::Possible => true,
+        },
         (None, here) => here.is_none_or(|here| here.is_interchangeable || here.is_forwarded),
     };
     let name = |server: Option<&Server>| server.map(|server| server.name.clone());
@@ -346,8 +289,12 @@ pub(super) fn difference(
     });
     let there = name(peer.server.as_ref()).unwrap_or("nothing".into());
     let here = name(here).map_or("nothing".into(), |name| format!("its own {name}"));
+    let doubt = match peer.usage {
+        Usage::Known => "",
+        _ => "; pmig cannot tell whether it connects there",
+    };
     let object = format!(
-        "{} ({there} listens there on the source, and {here} on the destination)",
+        "{} ({there} listens there on the source, and {here} on the destination{doubt})",
         peer.endpoint
     );
     (!is_alike && !is_as_before).then(|| Found::new(&LOCAL_PEER, object))
@@ -358,15 +305,21 @@ pub(super) fn compare(
     comparison: Comparison<'_>,
     inhabitants: &Inhabitants,
 ) -> io::Result<Vec<Found>> {
-    let peers = &comparison.source.peers;
+    let (peers, mut found) = (&comparison.source.peers, Vec::new());
     if peers.is_empty() {
-        return Ok(Vec::new());
+        return Ok(found);
     }
-    let endpoints = peers.iter().map(|peer| peer.endpoint.clone()).collect();
-    let here = Sockets::read(host)?.servers(endpoints, inhabitants)?;
-    let refusal = |peer: &Peer| {
-        let own = here.iter().find(|own| own.endpoint == peer.endpoint)?;
-        difference(comparison, peer, own.server.as_ref())
-    };
-    Ok(peers.iter().filter_map(refusal).collect())
+    let (here, mut refused) = (
+        listeners(&Sockets::read(host)?, inhabitants)?,
+        BTreeSet::new(),
+    );
+    for peer in peers {
+        let server = here.get(&peer.endpoint).map(|listener| &listener.server);
+        if let Some(refusal) = difference(comparison, peer, server) {
+            // A server may have many endpoints.
+            let is_first = refused.insert(peer.server.as_ref().map(|server| &server.name));
+            found.extend((is_first || peer.usage == Usage::Known).then_some(refusal));
+        }
+    }
+    Ok(found)
 }

@@ -109,6 +109,31 @@ fn has_locale(host: &Host, name: &str) -> io::Result<bool> {
     )
 }
 
+/// Returns whether packages have all the programs that `service` runs now.
+pub(super) fn is_packaged(catalog: &Catalog, service: &Service<'_>) -> bool {
+    let mut programs = service.programs().into_iter();
+    programs.all(|program| !catalog.lists.owners(program).is_empty())
+}
+
+/// Returns `former`, and what else the configuration and scripts of a service have named since, as `current` tells. The rest of that
+/// follows from what the other host has installed.
+pub(super) fn extended(former: &Software, current: &Software) -> Software {
+    let mut all = former.clone();
+    for (package, files) in current
+        .packages
+        .iter()
+        .filter(|(_, files)| !files.is_empty())
+    {
+        if !former.packages.get(package).is_some_and(BTreeSet::is_empty) {
+            let used = all.packages.entry(package.clone()).or_default();
+            used.extend(files.iter().cloned());
+        }
+    }
+    all.programs.extend(current.programs.iter().cloned());
+    all.locales.extend(current.locales.iter().cloned());
+    all
+}
+
 pub(super) fn of(
     host: &Host,
     catalog: &Catalog,
@@ -117,9 +142,7 @@ pub(super) fn of(
     texts: &Texts,
 ) -> io::Result<Software> {
     let (Catalog { status, lists, .. }, mut software) = (catalog, Software::default());
-    let mut programs = service.programs().into_iter();
-    let is_packaged = programs.all(|program| !lists.owners(program).is_empty());
-    for file in files(service, is_packaged, texts) {
+    for file in files(service, is_packaged(catalog, service), texts) {
         let Some(target) = host.resolve(&file)?.filter(|own| own.metadata.is_file()) else {
             continue;
         };

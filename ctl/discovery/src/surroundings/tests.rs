@@ -8,12 +8,15 @@ use crate::tests::web_server;
 use crate::tests::Fixture;
 use pmig_host::surroundings::Peer;
 use pmig_host::surroundings::Server;
+use pmig_host::surroundings::Usage;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Member;
 use pmig_runtime::systemd::manager::Properties;
 use std::fs;
 use std::net::TcpListener;
+use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 
 const APP: &str = "app.service";
 
@@ -73,7 +76,50 @@ fn peer(server: Option<Server>) -> Peer {
     Peer {
         endpoint: Endpoint::Tcp(6379),
         server,
+        usage: Usage::Known,
     }
+}
+
+/// Returns the peers of a workload that has the sockets of `pids`.
+fn peers_of(
+    (wanted, pids): (&Wanted, &[u32]),
+    has_hosts_network: bool,
+    inhabitants: &Inhabitants,
+) -> io::Result<Vec<Peer>> {
+    on_host(|host| {
+        let sockets = Sockets::read(host)?;
+        let own = sockets.of(pids)?;
+        let client = Client {
+            wanted,
+            sockets: &own,
+            listeners: &own.endpoints(),
+            has_hosts_network,
+        };
+        client.peers(host, &sockets, &[], inhabitants)
+    })
+}
+
+fn jobs_of(host: &Fixture) -> io::Result<Vec<jobs::Job>> {
+    jobs::all(&host.host(), |_, _| Ok(Properties::new()))
+}
+
+/// Returns the objects of the refusals for the jobs of both hosts, each after its code.
+fn job_refusals(source: &Fixture, destination: &Fixture, is_home: bool) -> io::Result<Vec<String>> {
+    let (workload, former) = (
+        with_data("db.service", "/var/lib/db"),
+        Surroundings::default(),
+    );
+    let source = Surroundings {
+        jobs: jobs::using(&source.host(), &jobs_of(source)?, &workload)?,
+        ..Surroundings::default()
+    };
+    let comparison = Comparison {
+        former: is_home.then_some(&former),
+        ..outward(&workload, &source)
+    };
+    let found = jobs::compare(&destination.host(), comparison, &jobs_of(destination)?)?;
+    let line = |found: &Found| format!("{} {}", found.obstacle.code, found.object);
+    Ok(found.iter().map(line).collect())
 }
 
 #[test]
@@ -95,19 +141,83 @@ fn a_port_that_a_script_names_on_localhost_is_a_peer() -> io::Result<()> {
     ] {
         let mut host = Fixture::new();
         let wanted = application(&mut host, &text).peers;
-        let (host, inhabitants) = (host.host(), Inhabitants::default());
-        let sockets = Sockets::read(&host)?;
-        let peers = sockets.peers(&host, &wanted, &sockets.of(&[])?, &inhabitants)?;
-        let served = peers.iter().filter(|peer| peer.server.is_some());
-        assert_eq!(
-            Vec::from_iter(served.map(|peer| peer.endpoint.clone())),
-            Vec::from_iter(is_peer.then_some(Endpoint::Tcp(port))),
-            "{text}"
-        );
-        let own = sockets.of(&[std::process::id()])?;
-        assert_eq!(sockets.peers(&host, &wanted, &own, &inhabitants)?, []);
+        let known = |pids: &[u32]| -> io::Result<Vec<Endpoint>> {
+            let mut peers = peers_of((&wanted, pids), true, &Inhabitants::default())?;
+            peers.retain(|peer| peer.usage == Usage::Known && peer.server.is_some());
+            Ok(peers.into_iter().map(|peer| peer.endpoint).collect())
+        };
+        let expected = Vec::from_iter(is_peer.then_some(Endpoint::Tcp(port)));
+        assert_eq!(known(&[])?, expected, "{text}");
+        assert_eq!(known(&[std::process::id()])?, []);
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_listeners_of_other_workloads_are_peers_although_nothing_names_them() -> io::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().canonicalize()?.join("socket");
+    let _file = UnixListener::bind(&path)?;
+    let (local, public) = (
+        TcpListener::bind("127.0.0.1:0")?,
+        TcpListener::bind("0.0.0.0:0")?,
+    );
+    let mut datagrams = (20000..30000).map(|port| UdpSocket::bind(("127.0.0.1", port)));
+    let datagrams = datagrams.find_map(Result::ok).expect("a free port");
+    let endpoints = [
+        Endpoint::Tcp(local.local_addr()?.port()),
+        Endpoint::Udp(datagrams.local_addr()?.port()),
+        Endpoint::Tcp(public.local_addr()?.port()),
+        Endpoint::Unix(path),
+    ];
+    let workloads = Inhabitants {
+        processes: [std::process::id()].into(),
+        ..Inhabitants::default()
+    };
+    let usages = |wanted: &Wanted, has_hosts_network, inhabitants| -> io::Result<_> {
+        let peers = peers_of((wanted, &[]), has_hosts_network, inhabitants)?;
+        Ok(endpoints.each_ref().map(|endpoint| {
+            let found = peers.iter().find(|peer| peer.endpoint == *endpoint);
+            found.map(|peer| peer.usage)
+        }))
+    };
+    let (likely, possible) = (Some(Usage::Likely), Some(Usage::Possible));
+    let own_code = application(&mut Fixture::new(), "exec ./server").peers;
+    assert_eq!(
+        usages(&own_code, true, &workloads)?,
+        [likely, likely, possible, likely]
+    );
+    let packaged = web_server().discover("web.service").references.peers;
+    assert_eq!(usages(&packaged, true, &workloads)?, [possible; 4]);
+    let container = Wanted::of_container(vec![directory.path().canonicalize()?]);
+    assert_eq!(
+        usages(&container, false, &workloads)?,
+        [None, None, None, likely]
+    );
+    let container = Wanted::of_container(Vec::new());
+    assert_eq!(
+        usages(&container, true, &workloads)?,
+        [likely, likely, possible, None]
+    );
+    // As the listeners of a job, or of the host's own daemons.
+    assert_eq!(usages(&own_code, true, &Inhabitants::default())?, [None; 4]);
+    Ok(())
+}
+
+#[test]
+fn an_unnamed_peer_must_not_be_replaced_nor_a_likely_one_be_missing() {
+    let (workload, source) = (Workload::default(), Surroundings::default());
+    let redis = server("redis", None);
+    let is_refused = |usage, here: Option<&Server>| {
+        let peer = Peer {
+            usage,
+            ..peer(redis.clone())
+        };
+        peers::difference(outward(&workload, &source), &peer, here).is_some()
+    };
+    assert!(is_refused(Usage::Possible, redis.as_ref()) && !is_refused(Usage::Possible, None));
+    assert!(is_refused(Usage::Likely, redis.as_ref()) && is_refused(Usage::Likely, None));
 }
 
 #[test]
@@ -141,12 +251,8 @@ fn only_an_unchanged_home_takes_a_workload_back_unasked() {
         })),
         ..with_data(APP, "/srv/app")
     };
-    let job = Dependent {
-        unit: "cron.service".into(),
-        description: "a backup".into(),
-    };
     let visitor = described(Surroundings {
-        jobs: vec![job],
+        commands: vec!["sendmail".into()],
         ..Surroundings::default()
     });
     let redis = server("redis", None);
@@ -155,8 +261,8 @@ fn only_an_unchanged_home_takes_a_workload_back_unasked() {
         ..Surroundings::default()
     })];
     let at = |name| Comparison::new(&visitor, &left, name).expect("surroundings");
-    assert_eq!(at("a").dependents(), []);
-    assert_eq!(messages(at("c").dependents(), "scheduled-job").len(), 1);
+    assert_eq!(at("a").commands().count(), 0);
+    assert_eq!(messages(at("c").commands(), "local-clients").len(), 1);
     let is_refused = |name, here: Option<&Server>| {
         peers::difference(at(name), &peer(redis.clone()), here).is_some()
     };
@@ -164,12 +270,45 @@ fn only_an_unchanged_home_takes_a_workload_back_unasked() {
     assert!(is_refused("c", redis.as_ref()));
     let new = Peer {
         endpoint: Endpoint::Tcp(5432),
-        server: server("database", None),
+        ..peer(server("database", None))
     };
     assert!(peers::difference(at("a"), &new, None).is_some());
     let undescribed = [with_data(APP, "/srv/app")];
     let visited = Comparison::new(&visitor, &undescribed, "c").expect("surroundings");
-    assert_eq!(visited.dependents().len(), 1);
+    assert_eq!(visited.commands().count(), 1);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn home_needs_what_a_service_has_come_to_name_while_it_was_away() -> io::Result<()> {
+    let described = |packages: &[&str], text: &str| {
+        let mut host = Fixture::new();
+        host.write("/etc/passwd", "worker:x:987654:987654::/:/bin/sh\n");
+        for package in packages {
+            host.install(package, "", &format!("/usr/bin/{package}"));
+        }
+        let references = application(&mut host, text);
+        Surroundings {
+            accounts: references.accounts,
+            software: references.software,
+            checksum: references.checksum,
+            ..Surroundings::default()
+        }
+    };
+    let (workload, former) = (Workload::default(), described(&[], "echo tree"));
+    let needs = |source: &Surroundings| {
+        let comparison = Comparison {
+            former: Some(&former),
+            ..outward(&workload, source)
+        };
+        let (accounts, software) = comparison.expected();
+        let accounts = accounts.iter().map(|account| account.name.clone());
+        Vec::from_iter(accounts.chain(software.packages.into_keys()))
+    };
+    assert_eq!(needs(&described(&["tree"], "echo tree")), [""; 0]);
+    let changed = described(&["sqlite3"], "runuser -u worker sqlite3");
+    assert_eq!(needs(&changed), ["worker", "sqlite3"]);
+    Ok(())
 }
 
 #[test]
@@ -349,22 +488,98 @@ fn the_administrators_jobs_that_name_a_workload_or_its_data_are_found() -> io::R
 }
 
 #[test]
-fn a_mail_server_stays_with_the_services_that_send_mail() -> io::Result<()> {
-    let declarations = declarations::load(&Fixture::new().host())?;
-    let mut workload = with_data("postfix.service", "/var/spool/postfix");
-    let running = ["cron.service", "ssh.service"].map(Into::into).into();
-    let source = Surroundings {
-        clients: jobs::local_clients(&declarations, &workload, &running, &[]),
-        ..Surroundings::default()
-    };
-    let found = messages(outward(&workload, &source).dependents(), "local-clients");
+#[ignore = "needs root"]
+fn a_job_of_the_destination_must_not_take_the_data_for_its_own() -> io::Result<()> {
+    let (without, with) = (Fixture::new(), Fixture::new());
+    with.write("/etc/cron.d/purge", "@daily root find /var/lib/db -delete");
+    assert_eq!(job_refusals(&without, &with, false)?, [""; 0]);
+    with.create(0, "/var/lib/db/");
+    let found = job_refusals(&without, &with, false)?.concat();
     assert!(
-        matches!(&found[..], [text] if text.contains("sendmail") && text.contains("cron.service"))
+        found.starts_with("data-exposed /etc/cron.d/purge (it names /var/lib/db)"),
+        "{found}"
     );
-    workload.group.push(Member {
-        name: "cron.service".into(),
-        ..Member::default()
-    });
-    assert_eq!(outward(&workload, &source).dependents(), []);
+    assert_eq!(job_refusals(&without, &with, true)?, [""; 0]);
+    // A job that the visited host has been given is needed at home.
+    let staying = ["scheduled-job /etc/cron.d/purge (it names /var/lib/db)"];
+    assert_eq!(job_refusals(&with, &without, true)?, staying);
+    assert_eq!(job_refusals(&with, &with, true)?, [""; 0]);
+    assert_eq!(job_refusals(&with, &with, false)?, staying);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_backup_of_a_parent_directory_is_needed_on_both_hosts() -> io::Result<()> {
+    let without = Fixture::new();
+    for (command, saved) in [
+        ("tar cf /b.tar /etc /var/lib", Some("/var/lib")),
+        ("restic backup --one-file-system /", Some("/")),
+        ("cd / && tar cf /b.tar /etc", None),
+        ("du /var/lib", None),
+    ] {
+        let with = Fixture::new();
+        with.write("/etc/cron.d/save", &format!("@daily root {command}"));
+        let found = job_refusals(&with, &without, false)?;
+        assert_eq!(
+            Vec::from_iter(
+                found
+                    .iter()
+                    .filter_map(|line| line.split(';').next().map(String::from))
+            ),
+            Vec::from_iter(
+                saved.map(|path| format!("scheduled-job /etc/cron.d/save (it saves {path})"))
+            )
+        );
+        assert_eq!(job_refusals(&with, &with, false)?, [""; 0]);
+        assert_eq!(job_refusals(&with, &without, true)?, [""; 0]);
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_users_crontab_counts_only_for_what_the_user_can_do() -> io::Result<()> {
+    let (source, destination) = (Fixture::new(), Fixture::new());
+    source.create(0, "/var/lib/db/table");
+    let chmod =
+        |path, mode| fs::set_permissions(source.place(path), fs::Permissions::from_mode(mode));
+    for directory in ["/", "/var", "/var/lib"] {
+        chmod(directory, 0o755)?;
+    }
+    let crontab =
+        "@daily cat /var/lib/db/table /var/lib/db/new; tar c /var/lib; systemctl restart db";
+    source.write("/var/spool/cron/crontabs/nobody", crontab);
+    source.write("/var/spool/cron/crontabs/pmig-deleted", crontab);
+    let count = || job_refusals(&source, &destination, false).map(|found| found.len());
+    chmod("/var/lib/db", 0o755)?;
+    assert_eq!(count()?, 1);
+    chmod("/var/lib/db", 0o750)?;
+    assert_eq!(count()?, 0);
+    source.write(
+        "/etc/sudoers.d/backup",
+        "nobody ALL = NOPASSWD: /usr/bin/tar",
+    );
+    assert_eq!(count()?, 1);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_mail_server_leaves_its_maildrop_or_is_refused() -> io::Result<()> {
+    let host = Fixture::new();
+    host.create(0, "/var/spool/postfix/maildrop/");
+    let (host, source) = (host.host(), Surroundings::default());
+    let declarations = declarations::load(&host)?;
+    let mut postfix = with_data("postfix.service", "/var/spool/postfix");
+    assert_eq!(keep_maildrops(&host, &declarations, &mut postfix)?, [""; 0]);
+    assert!(!postfix.items[0].covers(&postfix.maildrops[0].path));
+    let mut exim = with_data("exim4.service", "/var/spool/exim4");
+    let source = Surroundings {
+        commands: keep_maildrops(&host, &declarations, &mut exim)?,
+        ..source
+    };
+    let found = messages(outward(&exim, &source).commands(), "local-clients");
+    assert!(matches!(&found[..], [text] if text.contains("sendmail")));
     Ok(())
 }

@@ -104,4 +104,10 @@ impl Texts {
         let all = self.settings.iter().chain(&self.scripts);
         all.map(String::as_str)
     }
+
+    /// Hosts list a directory in different orders, so the order of the texts does not count.
+    pub(super) fn checksum(&self) -> u32 {
+        let each = self.all().map(|text| crc32c::crc32c(text.as_bytes()));
+        each.fold(0, u32::wrapping_add)
+    }
 }

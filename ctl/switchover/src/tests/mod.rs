@@ -2,6 +2,7 @@
 //! Switchovers in a temporary directory, with a crash at every step.
 
 mod baseline;
+mod maildrops;
 mod ownership;
 mod retention;
 mod visit;

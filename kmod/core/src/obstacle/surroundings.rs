@@ -12,10 +12,10 @@ obstacles! {
         "name both in one command, so that they move together";
     LOCAL_CLIENTS, Risk, Source, "F7", "local-clients",
         "programs that stay on this host would lose {object}",
-        "stop them while it is away, or name them too";
+        "leave the service on this host";
     DATA_EXPOSED, Risk, Destination, "F2", "data-exposed",
-        "a service of the destination would use the workload's files: {object}",
-        "stop that service, or give one of the two another directory";
+        "a service or job of the destination would use the workload's files: {object}",
+        "stop and disable that, or give one of the two another directory";
     SCHEDULED_JOB, Risk, Source, "T20", "scheduled-job",
         "a scheduled job that stays on this host uses the workload: {object}",
         "move that job to the destination";

@@ -48,8 +48,12 @@ impl HostMachine {
         if !missing.is_empty() {
             return Ok(reports(&missing));
         }
-        let differences = workload::check_surroundings(self, &tree)
-            .map_err(pmig_proto::system_error("the surroundings"))?;
+        // The refusals tell of this host's firewall and jobs, which only root may read.
+        let differences = match survey.user.is_empty() {
+            true => workload::check_surroundings(self, &tree)
+                .map_err(pmig_proto::system_error("the surroundings"))?,
+            false => Vec::new(),
+        };
         Ok([reports(&differences), self.check_restore(tree, survey)?].concat())
     }
 

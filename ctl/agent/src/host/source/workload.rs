@@ -177,11 +177,7 @@ impl HostMachine {
             triggers::describe(&mut discovery.workload, &pids).map_err(&failed)?;
         }
         let image = supervised.container.as_ref().map(|own| &own.image);
-        // A user's engine may ask nothing of the destination's root.
-        if is_migration
-            && geteuid().is_root()
-            && image.is_none_or(|own| own.engine.user().is_none())
-        {
+        if is_migration && geteuid().is_root() {
             let published = image.map_or(&[][..], |own| &own.ports);
             self.inhabitants()
                 .and_then(|others| {

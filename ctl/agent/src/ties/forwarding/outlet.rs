@@ -15,6 +15,7 @@ use crate::ties::forwarding::ports::PortKeeper;
 use crate::ties::forwarding::protocol;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
+use pmig_discovery::Openings;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
@@ -78,6 +79,10 @@ pub(crate) fn serve(agent: &Arc<Agent>) {
     else {
         return;
     };
+    // A port may have been freed while no agent ran. The keepers of the others open them again at once.
+    if let Err(error) = Openings::close_all() {
+        tracing::error!(%error, "cannot delete the firewall rules of an earlier agent");
+    }
     let (transport, agent) = (agent.transport.clone(), agent.clone());
     serve_on(&Arc::new(Host {
         table,

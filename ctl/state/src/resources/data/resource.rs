@@ -48,6 +48,7 @@ fn only_names_container(tree: &Tree, workload: &Workload) -> bool {
                 name: workload_name(container),
                 lineage: workload.lineage.clone(),
                 group: workload.group.clone(),
+                surroundings: workload.surroundings.clone(),
                 returns_to: workload.returns_to.clone(),
                 spares_set_aside: workload.spares_set_aside,
                 ..Workload::default()
