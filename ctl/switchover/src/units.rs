@@ -115,7 +115,10 @@ impl Workloads {
 
     /// Returns the workload's service, if a running systemd reads these fences.
     pub(crate) fn live_unit<'a>(&self, workload: &'a Workload) -> Option<&'a str> {
-        workload.unit.as_deref().filter(|unit| self.is_live() && Manager::of(unit).is_running())
+        workload
+            .unit
+            .as_deref()
+            .filter(|unit| self.is_live() && Manager::of(unit).is_running())
     }
 
     /// Returns whether a running systemd reads these fences.

@@ -173,7 +173,7 @@ impl<'a> Authority<'a> {
     /// All invitations end too: the node could join again with one.
     pub fn revoke(&self, name: &str) -> Result<(), TrustError> {
         self.revoke_but(name, None)?;
-        Invitation::withdraw_all(&self.trust)
+        Invitation::withdraw_all(self.trust)
     }
 
     /// Returns the member with this DER `certificate`, unless it is revoked.

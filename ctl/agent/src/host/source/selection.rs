@@ -243,7 +243,7 @@ impl HostMachine {
             digests::describe(&mut tree, CaptureMode::Running)
                 .map_err(failure(FailureCode::CaptureFailed))?;
             drop(view);
-selector.found.extend(lost_filters(&tree));
+            selector.found.extend(lost_filters(&tree));
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();

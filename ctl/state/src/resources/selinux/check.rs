@@ -39,9 +39,7 @@ pub(super) fn on_destination(tree: &Tree, report: &mut Report) {
     let contexts = image::distinct(tree);
     let cause = match (contexts.is_empty(), selinux::is_enabled()) {
         // At its next start it would be confined, and could not use its unlabelled data.
-        (true, true) if data::workload(tree).is_some() => {
-            Some("the source has no SELinux".into())
-        }
+        (true, true) if data::workload(tree).is_some() => Some("the source has no SELinux".into()),
         // A job stays as unconfined as it was.
         (true, _) => return,
         (false, false) => Some("only the source uses it".into()),
