@@ -98,7 +98,9 @@ def checkpoint() -> None:
     is_fenced(SERVER)
     run(SERVER, "pmigctl restore /var/tmp/counter.pmig")
     counts(SERVER, 2)
-    run(SERVER, f"{CONTROL} restart counter && {CONTROL} is-active counter")
+    run(SERVER, f"sed -i '/^Type=/a ExecStartPost=/usr/bin/setsid --fork sleep infinity' {UNIT_FILE}")
+    run(SERVER, f"{CONTROL} daemon-reload && {CONTROL} restart counter")
+    assert "its other processes" in refusals(f"pmigctl checkpoint --stop {NAME} /var/tmp/two.pmig")["exit-status-lost"]
 
 
 if __name__ == "__main__":

@@ -57,8 +57,14 @@ pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Foun
         let unit = properties(Some(name), &wanted)?;
         all.extend(triggers(manager, &unit)?);
         if manager != Manager::System && is_child_of_user_manager(&unit)? {
-            let risk = |setting| Found::new(&EXIT_STATUS_LOST, format!("{name} ({setting}=)"));
-            all.extend(needs_exit_status(&unit).map(risk));
+            let risk = |cause: String| Found::new(&EXIT_STATUS_LOST, format!("{name} ({cause})"));
+            if let Some(setting) = needs_exit_status(&unit) {
+                all.push(risk(format!("{setting}=")));
+            } else if word(&unit, "Restart") == "always" && pids.len() > 1 {
+                all.push(risk(
+                    "its other processes would keep it from being restarted".to_owned(),
+                ));
+            }
         }
         // A reload is over soon. The commit tests for it.
         if transition(name)?.is_some_and(|doing| doing != "reloading") {
@@ -129,6 +135,22 @@ pub(super) fn missing_manager(name: &str, is_visiting: bool) -> io::Result<Optio
         &SERVICE_CONDITION,
         format!("{name} ({cause})"),
     )))
+}
+
+/// On the home of a temporarily drained workload: returns why this host could not take it back after a reboot.
+pub fn missing_manager_at_home(name: &str) -> io::Result<Option<Found>> {
+    let Manager::User(uid) = Manager::of(name) else {
+        return Ok(None);
+    };
+    let user = Account::of(&uid.to_string())?;
+    if login::lingers(&user)? {
+        return Ok(None);
+    }
+    let object = format!(
+        "{name} (on its way back after a reboot: run `loginctl enable-linger {}` on the source)",
+        user.name
+    );
+    Ok(Some(Found::new(&SERVICE_CONDITION, object)))
 }
 
 /// Returns what the destination's systemd could not take over.

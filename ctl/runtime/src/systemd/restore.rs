@@ -28,6 +28,7 @@ use crate::systemd::volatile;
 use crate::systemd::watchdog;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
+use nix::unistd::gethostname;
 use nix::unistd::Pid;
 use pmig_host::process::is_removed;
 use pmig_host::process::CGROUPS;
@@ -306,8 +307,12 @@ impl StandbyService {
                 shared => shared,
             };
             let triggers = triggers::to_start(workload)?;
-            // The data has arrived, so only the host can make it fail, as it would at the next restart.
-            let standby = match unit.is_some() && workload.name == name {
+            // `ExecCondition=` runs as it would at the next restart, since the data has arrived. But its home has
+            // started it before, and must take it back.
+            let host = gethostname()?;
+            let surroundings = workload.surroundings.as_ref();
+            let is_abroad = surroundings.is_some_and(|source| host != source.home.as_str());
+            let standby = match is_abroad && unit.is_some() && workload.name == name {
                 true => &STANDBY.replace("ExecCondition=\n", ""),
                 false => STANDBY,
             };

@@ -15,7 +15,7 @@ obstacles! {
         "stop the service here, and start it on the destination";
     EXIT_STATUS_LOST, Risk, Source, "T20", "exit-status-lost",
         "the user's systemd would be no parent of {object}, and take a crash for a clean exit",
-        "use Restart=always, KillMode=control-group and no exit hooks, or run it as a system service with User=";
+        "run it as a system service with User=, or as one process with Restart=always, without KillMode= or hooks";
     SERVICE_CONDITION, Refusal, Destination, "T20", "service-condition",
         "the unit could not be started again on the destination: {object}",
         "meet that condition there, or remove it from the unit";

@@ -18,6 +18,7 @@ use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::lifecycle;
 use pmig_runtime::lifecycle::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
+use pmig_runtime::systemd::obstacles::missing_manager_at_home;
 use pmig_runtime::systemd::triggers;
 use pmig_switchover::Workloads;
 
@@ -166,6 +167,10 @@ impl HostMachine {
             // It returns to the first node that has drained it.
             if discovery.workload.returns_to.is_none() {
                 discovery.workload.returns_to.clone_from(&plan.returns_to);
+                if plan.returns_to.is_some() {
+                    let missing = missing_manager_at_home(&discovery.workload.name);
+                    discovery.found.extend(missing.map_err(&failed)?);
+                }
             }
             discovery.found.extend(
                 workloads
