@@ -20,7 +20,6 @@ use crate::drain::workers::Work;
 use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
-use pmig_host::unit_name;
 use pmig_proto::Failure;
 use pmig_runtime::systemd::service;
 use pmig_sys::sync::lock;
@@ -162,12 +161,6 @@ impl Drain {
         let report = &mut self.report;
         report.dry_run = is_dry;
         let mut rest: Vec<Vec<&mut Item>> = Vec::new();
-        // The services of each user are a group of their own, so that he cannot hold back those of others.
-        let user = |item: &Item| {
-            item.workload
-                .as_deref()
-                .and_then(|name| unit_name::split(name).0)
-        };
         for item in &mut report.processes {
             // The group is tried whole, whichever member the plan has refused.
             if item.member.is_some()
@@ -180,11 +173,10 @@ impl Drain {
                 )
             {
                 (item.outcome, item.destination) = (Outcome::NotTried, None);
-                match rest.iter_mut().find(|batch| {
-                    item.member.is_some()
-                        && batch[0].member.is_some()
-                        && user(item) == user(batch[0])
-                }) {
+                match rest
+                    .iter_mut()
+                    .find(|batch| item.member.is_some() && batch[0].member.is_some())
+                {
                     Some(group) => group.push(item),
                     None => rest.push(vec![item]),
                 }
@@ -268,6 +260,8 @@ mod tests {
         needs: Vec<(u32, u32)>,
         /// The members that have a listener.
         servers: Vec<u32>,
+        /// The members that are services of a user.
+        of_user: Vec<u32>,
     }
 
     impl FakeHost {
@@ -302,7 +296,10 @@ mod tests {
 
         fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<group::Member>, Failure> {
             let member = |pid| group::Member {
-                name: format!("w{pid}"),
+                name: match self.of_user.contains(&pid) {
+                    true => format!("user@7/w{pid}"),
+                    false => format!("w{pid}"),
+                },
                 target: Target::Process(pid),
                 pid,
                 cgroup: contained(pid).cgroup,
@@ -505,6 +502,25 @@ mod tests {
                 let moved = report.processes.iter().map(|item| item.pid);
                 assert_eq!(Vec::from_iter(moved), expected, "{:?}", host.servers);
             }
+        }
+    }
+
+    #[test]
+    fn a_service_of_a_user_holds_back_no_other_and_leaves_no_server_behind() {
+        for (of_user, servers, expected) in [
+            (REFUSED_THERE, vec![REFUSED_THERE], &[5][..]),
+            (5, vec![REFUSED_THERE], &[]),
+            (5, vec![], &[5]),
+        ] {
+            let host = FakeHost {
+                of_user: vec![of_user],
+                servers,
+                ..FakeHost::default()
+            };
+            let mut report = plan_for(1, &[5, REFUSED_THERE].map(contained), &host).run(&host);
+            report.processes.retain(|item| !item.outcome.stayed());
+            let moved = report.processes.iter().map(|item| item.pid);
+            assert_eq!(Vec::from_iter(moved), expected, "{of_user}");
         }
     }
 

@@ -8,6 +8,7 @@ use crate::drain::report::Outcome;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
+use pmig_host::unit_name;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
@@ -123,17 +124,41 @@ impl<'a> Work<'a> {
         while let Some(mut batch) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
             let destinations: Vec<_> = [own].into_iter().chain(others).collect();
-            self.offer(&mut batch, destinations.clone());
-            if batch.len() > 1 && has_stayed(&batch) && self.host.is_last_chance() {
-                match self.parts_of(&batch) {
-                    Ok(parts) => self.offer_parts(&mut batch, &parts, &destinations),
-                    Err(failure) => {
-                        tracing::warn!(%failure, "cannot tell which members are linked, so all stay")
-                    }
+            // The services of each user are a group of their own, so that he cannot hold back those of others.
+            batch.sort_by_key(|item| user_of(item));
+            let count = batch.partition_point(|item| user_of(item).is_none());
+            let (of_system, of_users) = batch.split_at_mut(count);
+            if !of_system.is_empty() {
+                self.offer_group(of_system, &destinations);
+            }
+            if !of_users.is_empty() && of_system.iter().all(|item| !self.may_strand_clients(item)) {
+                for group in
+                    of_users.chunk_by_mut(|first, second| user_of(first) == user_of(second))
+                {
+                    self.offer_group(group, &destinations);
                 }
             }
             batch.into_iter().for_each(|item| self.save(item));
         }
+    }
+
+    /// Offers a job or a group whole, and at the last chance in parts.
+    fn offer_group(&self, group: &mut [&mut Item], destinations: &[usize]) {
+        self.offer(group, destinations.to_vec());
+        if group.len() > 1 && has_stayed(group) && self.host.is_last_chance() {
+            match self.parts_of(group) {
+                Ok(parts) => self.offer_parts(group, &parts, destinations),
+                Err(failure) => {
+                    tracing::warn!(%failure, "cannot tell which members are linked, so all stay")
+                }
+            }
+        }
+    }
+
+    /// Returns whether a member has not left, and has a listener or may have one.
+    fn may_strand_clients(&self, item: &Item) -> bool {
+        let listens = |member: &Target| !matches!(self.host.has_listener(member), Ok(false));
+        !has_left(item) && item.member.as_ref().is_some_and(listens)
     }
 
     /// Numbers the parts of a group that have no link to each other. Returns the number of each member by its PID.
@@ -194,8 +219,6 @@ impl<'a> Work<'a> {
         for members in offers {
             self.offer(members, destinations.to_vec());
             self.offer_parts(members, parts, destinations);
-            let has_left =
-                |item: &Item| matches!(item.outcome, Outcome::Moved { .. } | Outcome::WouldMove);
             if members
                 .iter()
                 .any(|item| part(item) == SERVERS && !has_left(item))
@@ -319,6 +342,15 @@ impl<'a> Work<'a> {
         }
         goes_on
     }
+}
+
+/// Returns the UID of the manager that has a member, if that is a user's.
+fn user_of(item: &Item) -> Option<u32> {
+    unit_name::split(item.workload.as_deref()?).0
+}
+
+fn has_left(item: &Item) -> bool {
+    matches!(item.outcome, Outcome::Moved { .. } | Outcome::WouldMove)
 }
 
 /// Returns whether all members are known to run here.

@@ -19,6 +19,9 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 
+/// From here on, by default, the kernel chooses the ports of clients (`ip_local_port_range`).
+const FIRST_EPHEMERAL_PORT: u16 = 32768;
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Endpoint {
     /// A loopback address has its network namespace.
@@ -114,10 +117,10 @@ impl Tables {
             }));
         }
         for table in net_tables::<UdpNetEntries>(["udp", "udp6"])? {
-            let unconnected = table
-                .0
-                .iter()
-                .filter(|entry| entry.remote_address.port() == 0);
+            let unconnected = table.0.iter().filter(|entry| {
+                entry.remote_address.port() == 0
+                    && entry.local_address.port() < FIRST_EPHEMERAL_PORT
+            });
             self.listeners.extend(unconnected.map(|entry| entry.inode));
             self.sockets.extend(table.0.iter().map(|entry| {
                 (
