@@ -17,15 +17,16 @@ use std::io::Read;
 use std::process::Command;
 use std::process::Stdio;
 
+/// Begins the last line of `journalctl --show-cursor`. The further lines of a message are indented.
+const CURSOR: &[u8] = b"-- cursor: ";
+
 /// The entries of one visitor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Export {
-    /// The argument of `journalctl` that selects them.
-    filter: String,
-    /// When the visit began, in seconds since the epoch.
-    since: u64,
-    /// How many bytes of the text home has.
-    pub(crate) offset: u64,
+    /// The arguments of `journalctl` that select them.
+    filter: Vec<String>,
+    /// The argument that says where those begin that home lacks.
+    start: String,
 }
 
 /// Returns the file at home for the entries of the workload `name`.
@@ -40,46 +41,65 @@ pub(crate) fn log_of(name: &str) -> Log {
     }
 }
 
+/// Takes the name of a service, a user's service, or a container.
+fn filter_of(name: &str) -> Vec<String> {
+    match name.split_once('/') {
+        None => vec![format!("--unit={name}")],
+        Some((manager, name)) => match manager.strip_prefix("user@") {
+            Some(uid) => vec![format!("_UID={uid}"), format!("_SYSTEMD_USER_UNIT={name}")],
+            // The log driver `journald` of podman and Docker sets it.
+            None => vec![format!("CONTAINER_NAME={name}")],
+        },
+    }
+}
+
+/// Removes the line with the cursor from the end of `chunk`, and returns that cursor.
+fn take_cursor(chunk: &mut Vec<u8>) -> Option<String> {
+    let line = chunk.split_inclusive(|byte| *byte == b'\n').next_back()?;
+    let cursor = String::from_utf8_lossy(line.strip_prefix(CURSOR)?.trim_ascii_end()).into_owned();
+    let length = chunk.len() - line.len();
+    chunk.truncate(length);
+    Some(cursor)
+}
+
 impl Export {
     /// Selects the entries of an arriving `workload` from now on.
     pub(crate) fn begin(workload: &Workload) -> io::Result<Self> {
-        let name = workload.unit.as_ref().unwrap_or(&workload.name);
         Ok(Self {
-            filter: match name.rsplit_once('/') {
-                // The log driver `journald` of podman and Docker sets it.
-                Some((_engine, container)) => format!("CONTAINER_NAME={container}"),
-                None => format!("--unit={name}"),
-            },
-            since: now()?,
-            offset: 0,
+            filter: filter_of(workload.unit.as_ref().unwrap_or(&workload.name)),
+            start: format!("--since=@{}", now()?),
         })
     }
 
-    /// Gives `deliver` the text that home lacks, in chunks of whole lines where those fit into `limit` bytes.
+    /// Gives `deliver` the text that home lacks, in chunks of whole lines where those fit into `limit` bytes. Returns the export
+    /// of the entries that follow.
     pub(crate) fn send(
         &self,
         limit: u64,
         mut deliver: impl FnMut(Vec<u8>) -> io::Result<()>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Self> {
         let mut child = Command::new("journalctl")
             .args(["--quiet", "--all", "--utc", "--output=short-iso-precise"])
-            .args([&format!("--since=@{}", self.since), &self.filter])
+            .args(["--show-cursor", self.start.as_str()])
+            .args(&self.filter)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        let stdout = child.stdout.take();
+        let (stdout, mut rest) = (child.stdout.take(), self.clone());
         let copy = || {
             let mut text = BufReader::new(stdout.ok_or(io::ErrorKind::BrokenPipe)?);
-            io::copy(&mut text.by_ref().take(self.offset), &mut io::sink())?;
             loop {
                 let mut chunk = Vec::new();
                 text.by_ref().take(limit / 2).read_to_end(&mut chunk)?;
                 text.by_ref()
                     .take(limit / 2)
                     .read_until(b'\n', &mut chunk)?;
+                if let Some(cursor) = take_cursor(&mut chunk) {
+                    rest.start = format!("--after-cursor={cursor}");
+                }
                 if chunk.is_empty() {
-                    return io::Result::Ok(());
+                    return io::Result::Ok(rest);
                 }
                 deliver(chunk)?;
             }
@@ -87,6 +107,30 @@ impl Export {
         // It closes the pipe, which ends journalctl.
         let copied = copy();
         let output = child.wait_with_output()?;
-        copied.and(command::printed(&output, "journalctl").map(drop))
+        copied.and_then(|rest| command::printed(&output, "journalctl").map(|_| rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_workload_has_its_filter() {
+        for (name, filter) in [
+            ("db.service", "--unit=db.service"),
+            ("user@7/db.service", "_UID=7 _SYSTEMD_USER_UNIT=db.service"),
+            ("container:podman/db", "CONTAINER_NAME=db"),
+        ] {
+            assert_eq!(filter_of(name).join(" "), filter);
+        }
+    }
+
+    #[test]
+    fn the_cursor_is_no_part_of_the_log() {
+        let mut chunk = b"entry\n-- cursor: s=1\n".to_vec();
+        assert_eq!(take_cursor(&mut chunk).as_deref(), Some("s=1"));
+        assert_eq!(take_cursor(&mut chunk), None);
+        assert_eq!(chunk, b"entry\n");
     }
 }

@@ -316,21 +316,20 @@ impl Workloads {
                     })?;
                 }
             }
-            let Some(mut export) = record.journals.get(name).cloned() else {
+            let Some(export) = record.journals.get(name) else {
                 return Ok(());
             };
-            export.clone().send(CHUNK_BYTES, |bytes| {
-                export.offset += bytes.len() as u64;
+            let rest = export.send(CHUNK_BYTES, |bytes| {
                 deliver(LogChunk {
                     log: journal::log_of(name),
                     has_lines: true,
                     bytes,
-                })?;
-                self.locked(|| {
-                    let mut record = self.logs_of_visitors()?;
-                    record.journals.insert(name.to_owned(), export.clone());
-                    write(&self.record_of_logs(), &record)
                 })
+            })?;
+            self.locked(|| {
+                let mut record = self.logs_of_visitors()?;
+                record.journals.insert(name.to_owned(), rest);
+                write(&self.record_of_logs(), &record)
             })
         })
     }
