@@ -731,10 +731,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     let found = host.discover("web.service");
     assert_eq!(summary(&found)[2], format!("Copied {uploads}?"));
     assert!(item(&found, uploads).digest.is_some());
-    assert_eq!(
-        objects(&found, "data-unclaimed"),
-        ["/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"]
-    );
+    assert!(item(&found, "/var/lib/wiki/pages").doubt.is_some());
 
     host.overrides.added = paths(&format!("{uploads} /var/lib/wiki"));
     let mut group = [Some(found), Some(host.discover("web.service"))];
@@ -774,8 +771,7 @@ fn what_only_a_service_can_have_written_in_another_package_is_in_doubt() {
     let mut host = Fixture::new();
     host.install("wiki", "", "/var/lib/wiki/ /var/lib/wiki/pages/");
     host.create(WWW, "/var/lib/wiki/pages/1");
-    let earlier = [("InactiveExitTimestamp", "1")];
-    host.start("plain.service", &[WWW], &earlier);
+    host.start("plain.service", &[WWW], &[]);
     let found = host.discover("plain.service");
     assert_eq!(summary(&found), ["Copied /var/lib/wiki/pages?"]);
     host.start("other.service", &[WWW], &[]);
@@ -821,11 +817,11 @@ fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
     let found = host.discover("plain.service");
     assert_eq!(
         summary(&found),
-        ["Copied /etc/keys?", "Copied /usr/lib/wiki/pages?"]
-    );
-    assert_eq!(
-        objects(&found, "data-unclaimed"),
-        ["/usr/share/blog (its account owns /usr/share/blog/uploads/1)"]
+        [
+            "Copied /etc/keys?",
+            "Copied /usr/lib/wiki/pages?",
+            "Copied /usr/share/blog/uploads?"
+        ]
     );
     assert!(objects(&host.discover("super.service"), "data-unclaimed").is_empty());
     host.create(0, "/usr/lib/super/state");

@@ -59,8 +59,6 @@ struct DataFile {
     path: PathBuf,
     uid: u32,
     is_empty: bool,
-    /// In microseconds since the epoch.
-    mtime: i64,
 }
 
 impl DataFile {
@@ -69,8 +67,6 @@ impl DataFile {
             path,
             uid: inode.uid(),
             is_empty: inode.len() == 0,
-            mtime: (inode.mtime().saturating_mul(1_000_000))
-                .saturating_add(inode.mtime_nsec() / 1000),
         }
     }
 }
@@ -271,8 +267,8 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
 }
 
 /// Finds the files outside the `known` paths that a service owns. Those of its system account are claimed in doubt,
-/// unless they are empty or in [`SCRATCH`]. In a package's directory they must also have been written since the service started,
-/// by an account that no `staying` process has. The others are more often another program's, and get notes.
+/// unless they are empty or in [`SCRATCH`]. In a package's directory they must not be the package's own,
+/// and no `staying` process may have that account. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
     lists: &Lists,
@@ -288,25 +284,24 @@ pub(crate) fn of_service(
     };
     let mut areas = areas(host, lists, &reader, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
-    let started = match service.setting("InactiveExitTimestamp") {
-        "" | "0" => i64::MAX,
-        time => time.parse().map_err(io::Error::other)?,
-    };
     for area in areas {
         let mut cause = (!area.is_complete).then(|| "searched only in part".to_owned());
         for DataFile {
             path: file,
             uid,
             is_empty,
-            mtime,
         } in &area.files
         {
-            let has_written = || *mtime >= started && staying.iter().all(|other| other.uid != *uid);
-            if area.is_packaged && !has_written()
-                || area.is_scratch
+            if claims.iter().any(|claim| claim.item.covers(file)) {
+                continue;
+            }
+            let is_anothers =
+                || staying.iter().any(|other| other.uid == *uid) || !lists.owners(file).is_empty();
+            if area.is_scratch
                 || *is_empty
                 || LOGIN_UIDS.contains(uid)
                 || !service.runs_as(*uid)
+                || area.is_packaged && is_anothers()
             {
                 if SKELETON.contains(&name_of(file)) {
                     continue;
@@ -314,7 +309,7 @@ pub(crate) fn of_service(
                 if reader.uids.contains(uid) {
                     cause.get_or_insert_with(|| format!("its account owns {}", file.display()));
                 }
-            } else if !claims.iter().any(|claim| claim.item.covers(file)) {
+            } else {
                 let around = area.around(file, known);
                 let mut path = around.first().copied().unwrap_or(file.as_path());
                 for directory in around {

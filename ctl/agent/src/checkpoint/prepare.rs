@@ -286,12 +286,14 @@ fn plan_files(
         busy: rewind::written_by_others(tree, &process_tree::lineage(caller), &[])
             .map_err(failure(FailureCode::SystemError))?,
     };
+    let frozen_at = Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     found.extend(binds::for_restore(
         tree,
+        frozen_at,
         policy.has_run_on,
         policy.overwrites,
     ));
-    let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
+    let since = UNIX_EPOCH + frozen_at;
     let planned = act(restore.user, || {
         found.extend(saved_binds::mixtures(tree)?);
         if summary.with_data {

@@ -58,11 +58,17 @@ pub(crate) fn edited_hosts(container: &Value) -> io::Result<Option<Found>> {
     let mut generated = Vec::from_iter(host_names(&of_host).flatten());
     let added = json::list(container, "/HostConfig/ExtraHosts").iter();
     generated.extend(added.flat_map(|entry| text(entry, "").split([':', '=', ';'])));
-    generated.extend(["/Name", "/Config/Hostname"].map(|key| text(container, key)));
-    generated.extend(["localhost", "host.containers.internal"]);
+    generated.extend([
+        "localhost",
+        "host.containers.internal",
+        "host.docker.internal",
+    ]);
     let is_generated = |name: &&str| generated.contains(name) || name.starts_with("ip6-");
-    let mut edits = host_names(&hosts).filter(|names| !names.iter().any(is_generated));
-    let name = edits.find_map(|names| names.first().copied());
+    // The line of its own address also has its ID and its domain.
+    let own_names = ["/Name", "/Config/Hostname"].map(|key| text(container, key));
+    let lines =
+        host_names(&hosts).filter(|names| !names.iter().any(|name| own_names.contains(name)));
+    let name = lines.flatten().find(|name| !is_generated(name));
     Ok(name.map(|name| Found::new(&HOSTS_EDITED, printable(name))))
 }
 
@@ -124,7 +130,11 @@ mod tests {
         let generated =
             "# 1 note\n127.0.0.1\tlocalhost\nff02::1 ip6-allnodes\n\n10.88.0.1 gateway\n\
             10.88.0.1 host.containers.internal host.docker.internal\n10.88.0.2 0f0f box\n";
-        for (edit, expected) in [("", None), ("10.0.0.5 ledger", Some("ledger"))] {
+        for (edit, expected) in [
+            ("", None),
+            ("10.0.0.5 ledger", Some("ledger")),
+            ("127.0.0.1 localhost ledger", Some("ledger")),
+        ] {
             fs::write(&hosts, [generated, edit].concat())?;
             let risk = edited_hosts(&container)?;
             assert_eq!(

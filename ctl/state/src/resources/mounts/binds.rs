@@ -38,7 +38,9 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
 /// A checkpoint, which reads them in the freeze, compares larger files by size and mtime. Stored digests depend on this value.
 const MAX_READ: u64 = 1 << 20;
@@ -76,7 +78,14 @@ const SYSTEM: [&str; 10] = [
     "/usr/src",
 ];
 /// Containers mount these without `ro` by habit. Any other directory that they can write within [`SYSTEM`] may hold data.
-const OF_THE_KERNEL: [&str; 3] = ["/boot", "/usr/lib/firmware", "/usr/lib/modules"];
+const WRITABLE_BY_HABIT: [&str; 6] = [
+    "/boot",
+    "/etc/ssl/certs",
+    "/usr/lib/firmware",
+    "/usr/lib/modules",
+    "/usr/share/ca-certificates",
+    "/usr/share/zoneinfo",
+];
 
 /// By mount point.
 type Digests = BTreeMap<Vec<u8>, BindDigest>;
@@ -93,7 +102,7 @@ fn is_system(mount: &MountPoint, is_directory: bool) -> bool {
     let is_programs_data = is_directory
         && is_writable(mount)
         && !SYSTEM.iter().any(|top| from == top.as_bytes())
-        && !is_in(from, &OF_THE_KERNEL);
+        && !is_in(from, &WRITABLE_BY_HABIT);
     matches!(from, b"/" | b"/etc" | b"/usr" | b"/usr/share")
         || is_in(from, &SYSTEM) && !is_programs_data
         || is_below(from, b"/usr") && !is_directory && !is_writable(mount)
@@ -217,8 +226,11 @@ fn expectation(
     let point = path_of(&mount.path);
     let is_directory = fs::metadata(point)?.is_dir();
     let is_system = is_system(mount, is_directory);
-    if is_system && is_directory && is_writable(mount) && !is_in(&mount.from, &OF_THE_KERNEL) {
-        risks.push(risk(mount, "a writable part of the operating system"));
+    if is_system && is_directory && is_writable(mount) && !is_in(&mount.from, &WRITABLE_BY_HABIT) {
+        risks.push(risk(
+            mount,
+            "a part of the operating system: mount it with :ro",
+        ));
     }
     if !is_exact || is_system || is_shared(point)? {
         // An empty directory is a mount point without its file system.
@@ -282,15 +294,38 @@ pub fn unsaved(tree: &Tree) -> impl Iterator<Item = &Path> {
         .map(|mount| path_of(&mount.from))
 }
 
+/// Returns whether an inode at or below the host's `path` has a ctime from `since` on, which is the time since the epoch.
+fn has_changed(path: &[u8], since: Duration) -> io::Result<bool> {
+    let since = (since.as_secs() as i64, i64::from(since.subsec_nanos()));
+    let has_changed = |status: fs::Metadata| (status.ctime(), status.ctime_nsec()) >= since;
+    let mut found = has_changed(fs::metadata(path_of(path))?);
+    walk(path, &HashSet::new(), None, |entry| {
+        found |= has_changed(File::from(entry.handle.try_clone()?).metadata()?);
+        Ok(())
+    })?;
+    Ok(found)
+}
+
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
-/// Returns a risk for each mount that it may have written since.
-pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Found> {
+/// Returns a risk for each mount that has changed since it was `frozen_at` a time since the epoch.
+pub fn for_restore(
+    tree: &mut Tree,
+    frozen_at: Duration,
+    has_run_on: bool,
+    insists: bool,
+) -> Vec<Found> {
     let mut digests = std::mem::take(tree.parts.get_mut::<Digests>());
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
+    let is_data = |mount: &&MountPoint| is_writable(mount) && !is_system(mount, false);
+    let judge = |mount: &MountPoint| match has_changed(&mount.from, frozen_at) {
+        Ok(has_changed) => has_changed.then(|| risk(mount, "it has changed since the checkpoint")),
+        Err(error) => Some(risk(mount, &error.to_string())),
+    };
     let risks = of_user(tree)
-        .filter(|mount| has_run_on && !insists && is_writable(mount) && !is_system(mount, false))
-        .map(|mount| risk(mount, "it has run on since the checkpoint"))
+        .filter(|_| has_run_on && !insists)
+        .filter(is_data)
+        .filter_map(judge)
         .collect();
     *tree.parts.get_mut() = digests;
     risks
@@ -508,6 +543,20 @@ mod tests {
     }
 
     #[test]
+    fn an_unchanged_bind_mount_is_no_risk_to_a_live_checkpoint() -> io::Result<()> {
+        let point = tempfile::tempdir()?;
+        fs::write(point.path().join("file"), "old")?;
+        let later =
+            std::time::UNIX_EPOCH.elapsed().map_err(io::Error::other)? + Duration::from_secs(1);
+        for (frozen_at, expected) in [(later, ""), (Duration::ZERO, "mount-unverified")] {
+            let mut tree = container(&point.path().to_string_lossy(), point.path());
+            let risks = for_restore(&mut tree, frozen_at, true, false);
+            assert_eq!(codes(risks).concat(), expected);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn a_restore_compares_bind_mounts_or_is_a_risk() -> io::Result<()> {
         for (stops, insists, now, expected) in [
             (true, false, Some("old"), &[][..]),
@@ -525,7 +574,7 @@ mod tests {
             fs::write(&file, "old")?;
             assert!(record(&mut tree, stops).is_empty());
             now.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text))?;
-            let risks = for_restore(&mut tree, !stops, insists);
+            let risks = for_restore(&mut tree, Duration::ZERO, !stops, insists);
             assert_eq!(codes(risks.into_iter().chain(differing(&tree))), expected);
         }
         Ok(())
