@@ -82,12 +82,14 @@ def rootless() -> None:
     for host in (0, 1):
         run(host, "loginctl enable-linger user && systemctl start user@1000")
     with image(ROOTLESS):
-        run(0, f"{ROOTLESS} run --detach --name box --publish 8080:80 tools sleep infinity")
+        # Stock servers lack the tun module, which a published port needs.
+        run(0, f"{ROOTLESS} run --detach --name box --network host --volume /usr/bin/busybox:/busybox:ro tools /busybox httpd -f -p 8080")
+        until(0, "ss -Hltn sport 8080 | grep -q .")
         alike = refusals(name)
         with changed(0, f"nft '{wall}'", "nft delete table ip wall"):
             found = refusals(name)
         assert "drop on the source and accept on the destination" in found.pop("firewall-differs"), found
-        assert found.keys() == alike.keys() <= {"image-missing"}, (found, alike)
+        assert found.keys() == alike.keys() and "the data of" not in str(found), (found, alike)
 
 
 def local_peer() -> None:
@@ -101,7 +103,7 @@ def local_peer() -> None:
         until(0, "pgrep -fx 'sleep infinity'")
         with changed(1, "systemctl start redis-server", "systemctl stop redis-server"):
             is_refused("counter.service", {"local-peer": "localhost:6379 (redis-server.service listens there on the source, and its own"})
-            # A packaged daemon could use it too.
+            # Even a packaged daemon could use a database at its default port.
             with changed(0, "systemctl start memcached", "systemctl stop memcached"):
                 is_refused("memcached.service", {"local-peer": "pmig cannot tell whether it connects there"})
         is_refused("counter.service", {"local-peer": "and nothing on the destination"})

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The services that belong to the host. Every other service is the server's work, whatever its unit's settings are.
 
+use procfs::net::TcpState;
+use procfs::ProcError;
+
 /// What they do, and their names without `.service` and the instance. A `*` matches any text.
 const SERVICES: [(&str, &str); 13] = [
     (
@@ -70,8 +73,24 @@ pub(crate) fn role(unit: &str) -> Option<&'static str> {
     let (role, _) = SERVICES
         .iter()
         .find(|(_, names)| names.split(' ').any(matches))?;
-    // A container, and a server for other hosts.
-    (!["systemd-nspawn", "systemd-journal-remote"].contains(&name)).then_some(role)
+    // A container, and servers for other hosts.
+    let is_work = ["systemd-nspawn", "systemd-journal-remote"].contains(&name)
+        || (name == "exim4" && takes_mail_from_other_hosts());
+    (!is_work).then_some(role)
+}
+
+/// In doubt it does: a drain then refuses the mail server, and does not leave it behind.
+fn takes_mail_from_other_hosts() -> bool {
+    let tables = [procfs::net::tcp(), procfs::net::tcp6()];
+    tables.iter().any(|table| match table {
+        Ok(sockets) => sockets.iter().any(|socket| {
+            let address = socket.local_address;
+            socket.state == TcpState::Listen
+                && address.port() == 25
+                && !address.ip().to_canonical().is_loopback()
+        }),
+        Err(error) => !matches!(error, ProcError::NotFound(_)),
+    })
 }
 
 /// Like [`role`] for a process of `unit` with the command name `comm`.

@@ -7,6 +7,7 @@
 use crate::disk;
 use crate::records::Rival;
 use crate::records::Workloads;
+use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::OFlag;
 use nix::unistd::linkat;
@@ -20,9 +21,12 @@ use std::fs::File;
 use std::fs::Metadata;
 use std::fs::Permissions;
 use std::io;
+use std::io::Read;
+use std::io::Seek;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 /// The mode bit that postdrop(1) sets last.
 const COMPLETE: u32 = 0o100;
@@ -43,6 +47,15 @@ pub(crate) fn provide(workload: &Workload) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn has_same_content(path: &Path, mut file: &File) -> io::Result<bool> {
+    let (mut new, mut old) = (Vec::new(), Vec::new());
+    file.rewind()?;
+    file.read_to_end(&mut new)?;
+    let other = disk::open(path, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?;
+    other.take(new.len() as u64 + 1).read_to_end(&mut old)?;
+    Ok(new == old)
 }
 
 impl Workloads {
@@ -114,7 +127,7 @@ impl Workloads {
             .zip(message.path.file_name())
             .ok_or_else(|| io::Error::other(format!("{name} has no such maildrop there")))?;
         setns::outside(|| {
-            let mut file = disk::open(&maildrop.path, OFlag::O_TMPFILE | OFlag::O_WRONLY)?;
+            let mut file = disk::open(&maildrop.path, OFlag::O_TMPFILE | OFlag::O_RDWR)?;
             fill(&mut file)?;
             let directory = disk::open_directory(&maildrop.path)?;
             // The owner is logged as the sender, so root does not stand in for one whom this host lacks.
@@ -128,13 +141,11 @@ impl Workloads {
             file.sync_all()?;
             // The end of a visit must find all that is left here.
             self.locked(|| match self.resident(name)? {
-                Some(_) => Ok(linkat(
-                    &file,
-                    "",
-                    &directory,
-                    file_name,
-                    AtFlags::AT_EMPTY_PATH,
-                )?),
+                Some(_) => match linkat(&file, "", &directory, file_name, AtFlags::AT_EMPTY_PATH) {
+                    // The sender has not got the answer to an earlier attempt.
+                    Err(Errno::EEXIST) if has_same_content(&message.path, &file)? => Ok(()),
+                    linked => linked.map_err(io::Error::from),
+                },
                 None => Err(io::Error::other(format!("{name} has left that host"))),
             })?;
             directory.sync_all()

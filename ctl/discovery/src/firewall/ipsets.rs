@@ -16,10 +16,10 @@ const WITHOUT_EFFECT: [u16; 5] = [IPSET_ATTR_TIMEOUT, 24, 25, 26, 30];
 /// Returns the attributes of each member of the set with this name.
 type List<'a> = &'a dyn Fn(&str) -> io::Result<Vec<Vec<u8>>>;
 
-/// Each host bans its own attackers for a while: in the sets of fail2ban, and by members that expire.
+/// Each host bans its own attackers for a while: in the sets of fail2ban and sshguard, and by members that expire.
 fn members(name: &str, list: List<'_>) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut all = BTreeSet::new();
-    if name.starts_with("f2b-") {
+    if name.starts_with("f2b-") || name.starts_with("sshguard") {
         return Ok(all);
     }
     for member in list(name)? {

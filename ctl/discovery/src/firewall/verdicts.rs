@@ -32,10 +32,10 @@ const MAX_RANGES: usize = 200;
 const CONTAINER_INTERFACES: [&str; 9] = [
     "cni-", "docker", "incusbr", "lxcbr", "lxdbr", "pmigbr", "podman", "veth", "virbr",
 ];
-/// The engines write these tables for the containers that they have, and fail2ban for the clients that it has banned.
+/// The engines write these tables for the containers that they have, and fail2ban and sshguard for the clients that they ban.
 #[rustfmt::skip]
-const GENERATED_TABLES: [&str; 7] = [
-    "docker-bridges", "f2b-table", "incus", "libvirt_network", "lxc", "lxd", "netavark",
+const GENERATED_TABLES: [&str; 8] = [
+    "docker-bridges", "f2b-table", "incus", "libvirt_network", "lxc", "lxd", "netavark", "sshguard",
 ];
 
 /// The chains of iptables in which an engine accepts the published ports of the containers that it has.
@@ -53,6 +53,7 @@ pub(super) const UNKNOWN_PORT: u16 = 0;
 fn is_generated(chain: &str) -> bool {
     [
         "f2b-",
+        "sshguard",
         "CNI-HOSTPORT",
         "DOCKER-ISOLATION",
         "LIBVIRT_FW",

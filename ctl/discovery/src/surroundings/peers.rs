@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the servers that a workload can reach on its own host, and refuses it unless the same ones answer on the destination.
 //!
-//! No text tells all that a program connects to. So every listener of another workload counts, and what the texts name decides only
-//! whether it is also a difference if nothing answers on the destination; see [`Usage`]. The listeners of users' jobs count only if
-//! they are named, or any user could hold every service back.
+//! No text tells all that a program connects to. So for the administrator's code every listener of another workload counts; see
+//! [`Usage`]. A packaged daemon has its peers in its configuration, which may only imply the default port of a database. The listeners
+//! of users' jobs count only if they are named, or any user could hold every service back.
 
 use crate::declarations::Declaration;
 use crate::host::Host;
@@ -48,7 +48,7 @@ pub(super) struct Wanted {
     possible: BTreeSet<u16>,
     /// Any of them may be a socket file.
     paths: BTreeSet<PathBuf>,
-    /// Whether it runs code that no package has. A packaged daemon has its peers in its configuration.
+    /// Whether it runs code that no package has.
     has_own_code: bool,
     /// The files of the host that a container sees.
     mounted: Option<Vec<PathBuf>>,
@@ -205,12 +205,12 @@ impl Client<'_> {
             }
             _ => true,
         };
-        is_reached.then_some(
-            match self.wanted.has_own_code && (is_default || !is_exposed) {
-                true => Usage::Likely,
-                false => Usage::Possible,
-            },
-        )
+        let usage = match self.wanted.has_own_code {
+            true if is_default || !is_exposed => Some(Usage::Likely),
+            true => Some(Usage::Possible),
+            false => is_default.then_some(Usage::Possible),
+        };
+        usage.filter(|_| is_reached)
     }
 
     /// Returns its peers among all `sockets` of the host.
@@ -288,13 +288,17 @@ pub(super) fn difference(
         })
     });
     let there = name(peer.server.as_ref()).unwrap_or("nothing".into());
+    let step = match here {
+        Some(server) if !server.is_forwarded => "; stop that one first",
+        _ => "",
+    };
     let here = name(here).map_or("nothing".into(), |name| format!("its own {name}"));
     let doubt = match peer.usage {
         Usage::Known => "",
         _ => "; pmig cannot tell whether it connects there",
     };
     let object = format!(
-        "{} ({there} listens there on the source, and {here} on the destination{doubt})",
+        "{} ({there} listens there on the source, and {here} on the destination{step}{doubt})",
         peer.endpoint
     );
     (!is_alike && !is_as_before).then(|| Found::new(&LOCAL_PEER, object))

@@ -189,7 +189,7 @@ fn the_listeners_of_other_workloads_are_peers_although_nothing_names_them() -> i
         [likely, likely, possible, likely]
     );
     let packaged = web_server().discover("web.service").references.peers;
-    assert_eq!(usages(&packaged, true, &workloads)?, [possible; 4]);
+    assert_eq!(usages(&packaged, true, &workloads)?, [None; 4]);
     let container = Wanted::of_container(vec![directory.path().canonicalize()?]);
     assert_eq!(
         usages(&container, false, &workloads)?,
@@ -229,7 +229,7 @@ fn a_peer_must_be_the_same_one_or_move_along() {
     };
     let (redis, moved) = (server("redis", None), server("redis", Some("1")));
     assert!(refusal(&workload, redis.clone(), redis.clone()).ends_with(
-        "localhost:6379 (redis listens there on the source, and its own redis on the destination)"
+        "localhost:6379 (redis listens there on the source, and its own redis on the destination; stop that one first)"
     ));
     assert!(refusal(&workload, redis.clone(), None).contains("nothing on the destination"));
     assert!(refusal(&workload, None, redis.clone()).contains("nothing listens"));

@@ -72,7 +72,9 @@ fn only_whole_messages_reach_the_maildrop_of_the_owner() -> io::Result<()> {
         let error = receive(lineage, path, is_cut).expect_err("a failure");
         assert!(error.to_string().contains(cause), "{error}");
     }
-    receive("first", maildrop.join("d"), false)?;
+    for _ in 0..2 {
+        receive("first", maildrop.join("d"), false)?;
+    }
     assert_eq!(files(&maildrop)?, "d=text");
     assert_eq!(maildrop.join("d").metadata()?.mode() & 0o7777, 0o744);
     Ok(())
