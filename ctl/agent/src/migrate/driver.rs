@@ -58,6 +58,7 @@ impl Freeze<'_> {
                 let captured = source.capture(self.leaves_behind)?;
                 (self.judge)(&captured.records).map(|()| captured)
             });
+            let has_failed = captured.is_err();
             match captured {
                 Ok(captured) if self.agree(true)? => {
                     return Ok(Held {
@@ -75,8 +76,10 @@ impl Freeze<'_> {
             }
             drop(limit);
             source.thaw()?;
-            // The other members wait for the longest pause while they run.
-            retries.back_off();
+            // The other members wait for that while they run, and keep their retries.
+            if has_failed {
+                retries.back_off();
+            }
             self.agree(true)?;
         }
     }

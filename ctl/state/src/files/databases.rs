@@ -56,6 +56,9 @@ const MAX_REMEMBERED: usize = 1 << 16;
 /// The files in which a survey has seen other data, with their paths. A freeze does not read them again.
 static OTHER_FILES: Mutex<BTreeSet<(FileId, Vec<u8>)>> = Mutex::new(BTreeSet::new());
 
+/// The files whose pair a survey has not found, with the host PID. Mostly another library reads them.
+static SEARCHED_IN_VAIN: Mutex<BTreeSet<(u32, FileId)>> = Mutex::new(BTreeSet::new());
+
 /// Where the process `pid` remembers the device and inode number of the open file `file`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StoredId {
@@ -121,6 +124,20 @@ struct Candidate<'a> {
     of: &'a OpenFile,
     format: Format,
     fds: Vec<u32>,
+}
+
+impl Candidate<'_> {
+    /// Returns whether it is refused without its pair.
+    fn is_at_risk(&self) -> bool {
+        self.format == Format::Database && self.of.has(open::WRITE)
+    }
+
+    /// Returns whether it is worth a longer pause. An empty file of another name is mostly a lock file.
+    fn is_searched_in_freeze(&self, pid: u32) -> bool {
+        self.is_at_risk()
+            || (self.of.file.size.get() != 0 || is_named_like_database(self.of))
+                && !lock(&SEARCHED_IN_VAIN).contains(&(pid, id_of(self.of)))
+    }
 }
 
 fn maps_sqlite(tree: &Tree, image: &Image) -> bool {
@@ -208,12 +225,8 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         let search = || {
             let memory = Memory::open(image)?;
             let mut found = memory.known_ids(&fds)?;
-            // An empty file of another name is mostly a lock file, for which no pause is lengthened.
             let is_missing = |(id, file): (&FileId, &Candidate<'_>)| {
-                (file.format == Format::Database
-                    || file.of.file.size.get() != 0
-                    || mode == CaptureMode::Running
-                    || is_named_like_database(file.of))
+                (mode == CaptureMode::Running || file.is_searched_in_freeze(image.host_pid()))
                     && !found.values().any(|known| known == id)
             };
             if files.iter().any(is_missing) {
@@ -231,13 +244,23 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             pid: image.pid(),
             address: *address,
         }));
+        let mut in_vain = lock(&SEARCHED_IN_VAIN);
+        if in_vain.len() >= MAX_REMEMBERED {
+            in_vain.clear();
+        }
         for (id, file) in &files {
-            let is_at_risk = file.format == Format::Database && file.of.has(open::WRITE);
+            if found.values().any(|known| known == id) {
+                in_vain.remove(&(image.host_pid(), *id));
+                continue;
+            }
+            // SQLite may be about to write the header of an empty one.
+            if mode == CaptureMode::Running && file.of.file.size.get() != 0 {
+                in_vain.insert((image.host_pid(), *id));
+            }
             let record = Database {
                 file: file.of.id().into(),
             };
-            if is_at_risk && !found.values().any(|known| known == id) && !unproven.contains(&record)
-            {
+            if file.is_at_risk() && !unproven.contains(&record) {
                 unproven.push(record);
             }
         }

@@ -28,7 +28,8 @@ use pmig_host::paths::is_below;
 use pmig_proto::ObstacleReport;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::gone::UnlessGone;
+use pmig_sys::gone::is_gone;
+use pmig_sys::gone::is_shortage;
 use pmig_sys::sync::lock;
 use pmig_wire::file::open;
 use std::collections::BTreeMap;
@@ -183,9 +184,19 @@ fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Rule)>, Capt
     for files in all.chunk_by(|file, next| file.object() == next.object()) {
         let hold = held::hold(tree, &uses, &places, files[0]);
         let inspected = hold.and_then(|held| Ok((held.cached_status()?, held)));
-        let failed = |cause| error::io(format!("inspect {}", files[0].display()))(cause);
-        let Some((status, held)) = inspected.unless_unreadable().map_err(failed)? else {
-            continue;
+        let (status, held) = match inspected {
+            Ok(inspected) => inspected,
+            Err(cause) if is_gone(&cause) => continue,
+            Err(cause) if is_shortage(&cause) => {
+                return Err(error::io(format!("inspect {}", files[0].display()))(cause));
+            }
+            Err(cause) => {
+                tracing::debug!(%cause, file = files[0].display(), "cannot inspect a file");
+                let unverified =
+                    |file: &&OpenFile| (file.id(), Rule::Contents(Fingerprint::default()));
+                rules.extend(files.iter().map(unverified));
+                continue;
+            }
         };
         let (is_shared, is_tmpfs) = *file_systems.entry(status.device).or_insert_with(|| {
             (

@@ -55,7 +55,7 @@ pub(crate) enum Rule {
 }
 
 /// What tells whether another host has the contents of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Fingerprint {
     pub(crate) ctime: (i64, u32),
     /// Whether the file is on a network file system.
