@@ -67,20 +67,7 @@ fn creation_lock(engine: EngineKind) -> Arc<Mutex<()>> {
 }
 
 impl CreatedContainer {
-    /// Has its engine create the container that `archive` describes. Working files are kept in `directory`.
-    pub fn make(one: &ContainerImage, archive: &[u8], directory: &Path) -> io::Result<Self> {
-        Self::from_parts(
-            one,
-            Parts {
-                archive,
-                stream: None,
-                staged: &[],
-            },
-            None,
-            directory,
-        )
-    }
-
+    /// Has its engine create the container. Working files are kept in `directory`.
     pub(crate) fn from_parts(
         one: &ContainerImage,
         mut parts: Parts<'_>,

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-/// The most bytes of log files in an archive, for a checkpoint or a destination up to release 0.7.
+/// The most bytes of log files in an archive, which only a checkpoint has.
 pub(crate) const MAX_BYTES: u64 = 200 << 20;
 
 /// No entry is longer: dockerd splits lines at 16 KiB.

@@ -213,11 +213,6 @@ impl UndoLog {
         !self.entries.is_empty() || !self.directories.is_empty() || has_changes
     }
 
-    /// Returns the ID of the arriving or leaving container.
-    pub fn container_id(&self) -> Option<String> {
-        self.runtime_entries().container_id()
-    }
-
     /// Records a container that must be removed because its processes end on this host.
     pub fn doom(&mut self, id: String) {
         self.container = Some((id, 0));

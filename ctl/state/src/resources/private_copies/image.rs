@@ -3,7 +3,6 @@
 
 use pmig_wire::filesync::Installed;
 use pmig_wire::filesync::INSTALLED_DELETED;
-use pmig_wire::record::Reader;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
@@ -32,16 +31,6 @@ impl PartialEq for PrivateCopy {
 impl Eq for PrivateCopy {}
 
 impl InstalledFiles {
-    /// Returns whether a record stream marks a deleted file.
-    pub fn has_deleted(records: &[u8]) -> bool {
-        let mut all = Reader::new(records).map_while(Result::ok);
-        all.any(|record| {
-            record
-                .parse::<Installed>()
-                .is_ok_and(|(one, _)| one.flags == INSTALLED_DELETED)
-        })
-    }
-
     pub(crate) fn mark(&self, id: u32) -> Option<&Installed> {
         self.marked.get(
             self.marked
