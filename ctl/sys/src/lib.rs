@@ -5,8 +5,9 @@
 #![allow(unsafe_code)]
 
 // Each paragraph is a floor, which imports only from those before it.
-pub mod atomic_file;
 pub mod deadline;
+
+pub mod atomic_file;
 pub mod file;
 pub mod file_changes;
 pub mod id_map;
