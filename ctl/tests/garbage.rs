@@ -115,6 +115,7 @@ fn announced_lengths_are_not_believed() {
                 length,
                 memory_bytes: u64::MAX,
                 user: String::new(),
+                ports: Vec::new(),
             },
         )
         .expect("written");

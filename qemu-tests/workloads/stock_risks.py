@@ -75,6 +75,12 @@ def migrations() -> None:
         is_risk(code, pid)
         run(0, f"kill {pid}")
 
+    pid = detached("s = socket.create_server(('', 8099))")
+    assert refusals(f"explain --to node2 {pid}") == set()
+    run(0, "nft 'table ip wall { chain input { type filter hook input priority 0; tcp dport 8099 drop; }; }'")
+    is_risk("firewall-differs", pid)
+    run(0, f"kill {pid} && nft delete table ip wall")
+
     for host in (0, 1):
         run(host, "mount -t virtiofs shared /mnt")
     lost = {"file-lock-leaves"}

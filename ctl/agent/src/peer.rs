@@ -171,6 +171,7 @@ pub(crate) fn send_offer(link: &Link, survey: &Survey) -> Result<(), Failure> {
         length,
         memory_bytes: survey.memory_bytes,
         user: survey.user.clone(),
+        ports: survey.ports.clone(),
     })?;
     link.send_records(&survey.records)
 }

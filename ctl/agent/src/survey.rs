@@ -28,6 +28,8 @@ pub(crate) struct Survey {
     pub(crate) is_odd: bool,
     /// The requesting user on the source; empty for root.
     pub(crate) user: String,
+    /// What the firewall does with the ports of a job, as JSON; empty if it has none. A workload has that in its records.
+    pub(crate) ports: Vec<u8>,
 }
 
 impl Survey {

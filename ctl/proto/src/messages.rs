@@ -152,6 +152,8 @@ pub struct Offer {
     pub memory_bytes: u64,
     /// The requesting user on the source; empty for root.
     pub user: String,
+    /// The encoded firewall verdicts for the ports of a job; empty if it has none.
+    pub ports: Vec<u8>,
 }
 body!(Offer, Offer);
 

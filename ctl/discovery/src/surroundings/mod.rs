@@ -32,6 +32,7 @@ use crate::surroundings::peers::Wanted;
 use crate::surroundings::sockets::Sockets;
 use crate::surroundings::texts::Texts;
 use nix::unistd::gethostname;
+use pmig_core::obstacle::surroundings::FIREWALL_DIFFERS;
 use pmig_host::found::Found;
 use pmig_host::logs::Log;
 use pmig_host::surroundings::Account;
@@ -200,6 +201,46 @@ pub fn describe(
     })?;
     workload.surroundings = Some(Box::new(surroundings));
     Ok(())
+}
+
+/// Describes only the ports on which other hosts can reach a job. Returns `None` if it has none.
+pub fn describe_job(pids: &[u32]) -> io::Result<Option<Surroundings>> {
+    on_host(|host| {
+        let exposed = Sockets::read(host)?.of(pids)?.exposed();
+        if exposed.is_empty() {
+            return Ok(None);
+        }
+        let firewall = Firewall::load()?;
+        let describe = |(protocol, address)| firewall.describe(protocol, address, None);
+        Ok(Some(Surroundings {
+            addresses: firewall.addresses().collect(),
+            ports: exposed.into_iter().map(describe).collect(),
+            ..Surroundings::default()
+        }))
+    })
+}
+
+/// Returns a risk for each port of a job that this host's firewall treats differently. Only root is told of the rules.
+pub fn compare_job(
+    source: &Surroundings,
+    moving: &[IpAddr],
+    is_root: bool,
+) -> io::Result<Vec<Found>> {
+    on_host(|_| {
+        let (firewall, mut found) = (Firewall::load()?, Vec::new());
+        for port in &source.ports {
+            if let Some(rules) = firewall.difference(port, &source.addresses, moving) {
+                let rules = if is_root { &rules } else { "root can see how" };
+                let object = format!(
+                    "{} {} ({rules})",
+                    port.protocol.to_uppercase(),
+                    port.address
+                );
+                found.push(Found::new(&FIREWALL_DIFFERS, object));
+            }
+        }
+        Ok(found)
+    })
 }
 
 fn home(workload: &Workload, inhabitants: &Inhabitants) -> io::Result<String> {

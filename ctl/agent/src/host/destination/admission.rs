@@ -49,11 +49,18 @@ impl HostMachine {
             return Ok(reports(&missing));
         }
         // The refusals tell of this host's firewall and jobs, which only root may read.
-        let differences = match survey.user.is_empty() {
+        let mut differences = match survey.user.is_empty() {
             true => workload::check_surroundings(self, &tree)
                 .map_err(pmig_proto::system_error("the surroundings"))?,
             false => Vec::new(),
         };
+        // A visitor has had its ports at home all along.
+        if !self.is_home_of(&tree) {
+            differences.extend(
+                workload::check_ports(survey, &tree)
+                    .map_err(pmig_proto::system_error("the firewall"))?,
+            );
+        }
         Ok([reports(&differences), self.check_restore(tree, survey)?].concat())
     }
 

@@ -3,6 +3,7 @@
 
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
+use crate::survey::Survey;
 use pmig_discovery::surroundings;
 use pmig_host::found::Found;
 use pmig_runtime::lifecycle;
@@ -11,6 +12,7 @@ use pmig_state::image::inet::address_of;
 use pmig_state::image::tree::Tree;
 use pmig_switchover::Workloads;
 use std::io;
+use std::net::IpAddr;
 
 /// Returns the refusals for missing packages, which explain all other obstacles.
 pub(super) fn missing_packages(tree: &Tree) -> io::Result<Vec<Found>> {
@@ -22,9 +24,23 @@ pub(super) fn check_surroundings(machine: &HostMachine, tree: &Tree) -> io::Resu
     let Some(workload) = data::workload(tree).filter(|own| own.surroundings.is_some()) else {
         return Ok(Vec::new());
     };
+    surroundings::compare(workload, &moving_addresses(tree), &machine.inhabitants()?)
+}
+
+/// Returns the risks for the ports of a job.
+pub(super) fn check_ports(survey: &Survey, tree: &Tree) -> io::Result<Vec<Found>> {
+    if survey.ports.is_empty() {
+        return Ok(Vec::new());
+    }
+    let source = serde_json::from_slice(&survey.ports)?;
+    surroundings::compare_job(&source, &moving_addresses(tree), survey.user.is_empty())
+}
+
+fn moving_addresses(tree: &Tree) -> Vec<IpAddr> {
     let moving = tree.addresses.iter();
-    let moving = Vec::from_iter(moving.map(|moved| address_of(moved.family.get(), moved.address)));
-    surroundings::compare(workload, &moving, &machine.inhabitants()?)
+    moving
+        .map(|moved| address_of(moved.family.get(), moved.address))
+        .collect()
 }
 
 /// Returns the obstacles to its data. The engine of a container must be there.

@@ -10,7 +10,9 @@ use crate::host::source::frozen::FreezeGuard;
 use crate::host::source::vfork::VforkChildren;
 use crate::plan::Plan;
 use crate::survey::Survey;
+use nix::unistd::geteuid;
 use pmig_core::obstacle;
+use pmig_discovery::surroundings;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
 use pmig_host::unit_name;
@@ -137,7 +139,7 @@ impl HostMachine {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
         let (mut copies, options) = (plan.request.copies, &plan.survey_options());
-        let mut leaving = None;
+        let (mut leaving, mut ports) = (None, Vec::new());
         // The client of its container ends here, and another attaches there.
         let has_launcher = discovery.is_some_and(|discovery| discovery.workload.launcher.is_some());
         let (mut parted, mut of_user) = (None, Vec::new());
@@ -244,6 +246,11 @@ impl HostMachine {
                 .map_err(failure(FailureCode::CaptureFailed))?;
             drop(view);
             selector.found.extend(lost_filters(&tree));
+            let is_job = discovery.is_none() && !options.is_checkpoint;
+            // Only root can read the firewall.
+            if is_job && !tree.inet_sockets.is_empty() && geteuid().is_root() {
+                ports = ports_of_job(pids).map_err(pmig_proto::system_error("the firewall"))?;
+            }
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();
@@ -288,7 +295,16 @@ impl HostMachine {
             copies,
             is_odd,
             user: String::new(),
+            ports,
         })
+    }
+}
+
+/// See [`Survey::ports`].
+fn ports_of_job(pids: &[u32]) -> std::io::Result<Vec<u8>> {
+    match surroundings::describe_job(pids)? {
+        Some(ports) => Ok(serde_json::to_vec(&ports)?),
+        None => Ok(Vec::new()),
     }
 }
 

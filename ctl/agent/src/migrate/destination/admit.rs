@@ -180,6 +180,7 @@ fn take_offer(link: &Link, frame: &Frame, policy: &PeerPolicy) -> Result<(Offer,
         copies: None,
         is_odd: false,
         user: offer.user.clone(),
+        ports: offer.ports.clone(),
     };
     Ok((offer, survey))
 }
