@@ -16,7 +16,7 @@ pub const PAGE: u64 = 4096;
 pub const WINDOW: u64 = 64 * PAGE;
 
 /// The most files in a chain: one full checkpoint and its increments.
-pub const MAX_CHAIN: usize = 64;
+pub(crate) const MAX_CHAIN: usize = 64;
 /// The most data frames in a chain.
 pub(crate) const MAX_FRAMES: usize = 1 << 23;
 /// The largest part of a description, compressed or not.

@@ -46,7 +46,7 @@ mod channels;
 mod failure;
 pub mod program;
 
-pub mod deputy;
+mod deputy;
 pub mod forwarder;
 pub mod proxy;
 mod session;

@@ -238,7 +238,7 @@ pub(crate) fn require_started(mailbox: BorrowedFd<'_>) -> io::Result<()> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signs {
     /// See [`STARTED`].
-    pub has_started: bool,
+    pub(crate) has_started: bool,
     /// See [`ALONE`].
     pub is_alone: bool,
     /// Whether a deputy ends because its process has.

@@ -103,7 +103,11 @@ fn overlay(directory: &str) -> io::Result<OwnedFd> {
 }
 
 /// Returns a new mount namespace. `system` and `fill_in` are the detached mounts of the client.
-pub fn assemble(system: OwnedFd, fill_in: &OwnedFd, setup: &ViewSetup) -> io::Result<OwnedFd> {
+pub(crate) fn assemble(
+    system: OwnedFd,
+    fill_in: &OwnedFd,
+    setup: &ViewSetup,
+) -> io::Result<OwnedFd> {
     setns::aside(|| {
         nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
         let none = None::<&str>;

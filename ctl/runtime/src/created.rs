@@ -229,7 +229,7 @@ impl CreatedContainer {
     }
 
     /// Tells the engine that `pid` is the container's restored init process.
-    pub fn man(&self, pid: u32) -> Result<(), VesselError> {
+    pub(crate) fn man(&self, pid: u32) -> Result<(), VesselError> {
         let adopted = self.engine.engine().adopt(self.id(), pid);
         adopted.map_err(VesselError::agent("register a container with its engine"))
     }

@@ -29,9 +29,9 @@ pub mod resources;
 pub mod checkpoint;
 pub mod memory;
 pub mod prepared_namespaces;
-pub mod registry;
+mod registry;
 
-pub mod codec;
+mod codec;
 pub mod doctor;
 
 pub mod admission;

@@ -145,6 +145,6 @@ pub(crate) fn visit(
 
 /// Lists the pages that the process owns in its private mappings, in ascending order. The cost depends on the populated
 /// pages, not on the mapped size.
-pub fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
+pub(crate) fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
     scan(image, &Scanned::default())
 }

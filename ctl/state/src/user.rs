@@ -30,7 +30,7 @@ pub struct User {
     pub groups: Vec<u32>,
     /// While his rootless container is judged: the IDs that its user namespace maps.
     #[serde(skip)]
-    pub container_ids: Option<IdRanges>,
+    pub(crate) container_ids: Option<IdRanges>,
 }
 
 impl User {
@@ -123,7 +123,10 @@ impl User {
     }
 
     /// Runs `work` with those.
-    pub fn act<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    pub(crate) fn act<T: Send>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
         let _guard = credentials::assume(Some(&self.file_credentials()))?;
         work()
     }

@@ -11,7 +11,7 @@ use std::ptr;
 use std::sync::LazyLock;
 
 /// The page belongs to a file.
-pub const FILE: u64 = general::PAGE_IS_FILE as u64;
+pub(crate) const FILE: u64 = general::PAGE_IS_FILE as u64;
 /// The page is in memory.
 pub const PRESENT: u64 = general::PAGE_IS_PRESENT as u64;
 /// The page is in swap.

@@ -8,7 +8,7 @@ pub mod compression;
 pub mod ktls_keys;
 pub mod listen_gate;
 pub mod memory;
-pub mod rekeying;
+pub(crate) mod rekeying;
 pub mod spool;
 pub mod ssh;
 pub mod tcp;

@@ -96,14 +96,14 @@ fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
 
 /// The agent's listening TCP socket.
 #[derive(Debug)]
-pub struct TcpPort {
+pub(crate) struct TcpPort {
     listener: TcpListener,
     port: u16,
 }
 
 impl TcpPort {
     /// Listens on `address`.
-    pub fn listen(address: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn listen(address: SocketAddr) -> io::Result<Self> {
         let listener = super::bind::tcp(address)?;
         listener.set_nonblocking(true)?;
         let port = listener.local_addr()?.port();

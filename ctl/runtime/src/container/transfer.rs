@@ -98,7 +98,7 @@ impl Drop for Piped {
 
 /// The command on the source.
 #[derive(Debug)]
-pub struct Sender {
+pub(crate) struct Sender {
     command: Piped,
     /// Set if it is tar(1) with a root file system.
     pub(crate) baseline: Option<PendingBaseline>,

@@ -19,7 +19,7 @@ pub const RUNTIME_VERB: &str = "container-runtime";
 pub const BLOCKER: &str = "proc";
 
 /// Returns the socket in `directory` that is open until the processes of the container are restored.
-pub fn socket(directory: &Path) -> PathBuf {
+pub(crate) fn socket(directory: &Path) -> PathBuf {
     directory.join("socket")
 }
 

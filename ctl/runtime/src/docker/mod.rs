@@ -12,7 +12,7 @@ mod clients;
 mod create;
 pub(crate) mod engine;
 mod foreground;
-pub mod image;
+pub(crate) mod image;
 mod inspect;
 mod layer;
 mod networks;

@@ -27,7 +27,7 @@ pub(super) fn runtime_directory(uid: u32) -> PathBuf {
 
 impl Podman {
     /// That of root.
-    pub const ROOT: Self = Self { user: None };
+    pub(crate) const ROOT: Self = Self { user: None };
 
     pub(crate) fn of(uid: u32) -> Self {
         Self {

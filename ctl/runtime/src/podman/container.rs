@@ -58,13 +58,13 @@ impl Podman {
     }
 
     /// Returns the PID of the init process of a container, unless none of that name runs.
-    pub fn find_init(self, name: &str) -> io::Result<Option<u32>> {
+    pub(crate) fn find_init(self, name: &str) -> io::Result<Option<u32>> {
         let answer = self.inspect_if_known(name, "{{.State.Pid}} {{.Id}} {{.Name}}")?;
         Ok(answer.and_then(|answer| pid_if_named(&answer, name)))
     }
 
     /// Returns the first obstacle to restoring a container on this host, and its object.
-    pub fn lacks(self, one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
+    pub(crate) fn lacks(self, one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
         let is_ready = self.user.map_or(Ok(()), rootless::require_lingering);
         // A failure of `podman image exists` would not tell a missing image from a timeout.
         let images =
@@ -112,7 +112,7 @@ impl Podman {
     }
 
     /// Sets the restart policy of a container.
-    pub fn set_restart(self, id: &str, when: &str) -> io::Result<()> {
+    pub(crate) fn set_restart(self, id: &str, when: &str) -> io::Result<()> {
         if !engine::restarts(when) {
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl Podman {
 
     /// Restarts the periodic health check of a container. podman schedules it on start but not on restore, and reschedules
     /// it when the interval changes.
-    pub fn check_health(self, id: &str) -> io::Result<()> {
+    pub(crate) fn check_health(self, id: &str) -> io::Result<()> {
         let interval = self.inspect_with(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
         if ["", "0s"].contains(&interval.as_str()) {
             return Ok(());
@@ -161,7 +161,7 @@ impl Podman {
     }
 
     /// Removes a container and what it [owns](ContainerImage::owned). It may have removed itself.
-    pub fn try_remove(self, id: &str, owned: &[String]) -> io::Result<()> {
+    pub(crate) fn try_remove(self, id: &str, owned: &[String]) -> io::Result<()> {
         let (pods, known): (Vec<_>, Vec<_>) = owned
             .iter()
             .cloned()
@@ -184,7 +184,7 @@ impl Podman {
     }
 
     /// Rewrites the runtime's state file so that `pid` is the container's init process.
-    pub fn adopt(self, id: &str, pid: u32) -> io::Result<()> {
+    pub(crate) fn adopt(self, id: &str, pid: u32) -> io::Result<()> {
         self.with_state(id, |state| state.set_init(pid))
     }
 }
@@ -239,7 +239,7 @@ pub(super) fn ports(own: &Value) -> Vec<SocketAddr> {
 }
 
 /// Returns the host ports published by containers other than `id`, whether or not podman has bound them.
-pub fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
     if !is_installed()? {
         return Ok(Vec::new());
     }
@@ -283,7 +283,7 @@ pub(super) fn load_profile(image: &str, archive: &[u8]) -> io::Result<()> {
 }
 
 /// Returns whether the process `monitor` is the `conmon` of this container.
-pub fn watches(monitor: u32, id: &str) -> bool {
+pub(crate) fn watches(monitor: u32, id: &str) -> bool {
     let words = procfs::read(procfs::path::of(monitor, "cmdline")).unwrap_or_default();
     let mut words = words.split(|byte| *byte == 0);
     words.next().is_some_and(|name| name.ends_with(b"conmon"))
@@ -297,7 +297,7 @@ pub fn hold(id: &str, monitor: u32) {
 }
 
 /// Continues `conmon` after [`hold`].
-pub fn resume_monitor(id: &str, monitor: u32) {
+pub(crate) fn resume_monitor(id: &str, monitor: u32) {
     signal_monitor(id, monitor, Signal::SIGCONT);
 }
 
@@ -308,7 +308,7 @@ fn signal_monitor(id: &str, monitor: u32, what: Signal) {
 }
 
 /// Kills `conmon` before the processes of a migrated container are killed here, so that nothing restarts it.
-pub fn abandon(id: &str, monitor: u32) {
+pub(crate) fn abandon(id: &str, monitor: u32) {
     signal_monitor(id, monitor, Signal::SIGKILL);
 }
 

@@ -26,7 +26,7 @@ use std::io;
 
 impl Podman {
     /// Returns the container whose init process is `pid`, rootful or rootless.
-    pub fn find_any(pid: u32) -> io::Result<Option<Container>> {
+    pub(crate) fn find_any(pid: u32) -> io::Result<Option<Container>> {
         let stat = Stat::read(pid).unless_gone()?;
         let Some(monitor) = stat.and_then(|stat| stat.ppid()) else {
             return Ok(None);

@@ -16,5 +16,5 @@ mod foreground;
 mod networks;
 pub mod pod;
 pub(crate) mod rootless;
-pub mod runtime_override;
+pub(crate) mod runtime_override;
 pub(crate) mod unit;

@@ -40,7 +40,7 @@ const TOO_EARLY: &str = "complete network setup";
 
 /// A directory with a `containers.conf` override and the wrapper scripts that it names.
 #[derive(Debug)]
-pub struct RuntimeShim {
+pub(crate) struct RuntimeShim {
     directory: PathBuf,
 }
 
@@ -73,7 +73,7 @@ impl RuntimeShim {
     }
 
     /// Returns the path of the checkpoint archive.
-    pub fn archive(&self) -> PathBuf {
+    pub(crate) fn archive(&self) -> PathBuf {
         self.directory.join("archive.tar")
     }
 
@@ -89,7 +89,7 @@ impl RuntimeShim {
 impl Podman {
     /// Returns the checkpoint archive from which podman can re-create a container, which keeps running. `directory` is
     /// scratch space.
-    pub fn export_archive(
+    pub(crate) fn export_archive(
         self,
         id: &str,
         pod: Option<&str>,

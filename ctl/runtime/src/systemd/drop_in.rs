@@ -17,10 +17,10 @@ use std::path::PathBuf;
 use std::thread;
 
 /// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
-pub const MANAGED: &str = "/run/systemd/system";
+pub(crate) const MANAGED: &str = "/run/systemd/system";
 
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
-pub const DROP_IN: &str = "zz-pmig.conf";
+pub(crate) const DROP_IN: &str = "zz-pmig.conf";
 
 /// The timeout of a paused watchdog. systemd takes only `*.conf` for a drop-in.
 pub(super) const WATCHDOG: &str = "pmig-watchdog";
@@ -37,7 +37,7 @@ const SOCKET: &str = "[Socket]\nFreeBind=yes\n";
 /// A temporary drop-in that overrides the settings of a service.
 #[derive(Debug)]
 #[must_use]
-pub struct DropIn {
+pub(crate) struct DropIn {
     name: String,
     /// In a directory of root, which is named for the service.
     file: PathBuf,
@@ -79,7 +79,7 @@ fn services_in(directory: &Path, prefix: &str) -> Vec<String> {
 
 impl DropIn {
     /// Refers to the drop-in of the service `name`, whether or not it exists.
-    pub fn of(name: &str) -> Self {
+    pub(crate) fn of(name: &str) -> Self {
         Self::named(name, DROP_IN)
     }
 
@@ -99,22 +99,22 @@ impl DropIn {
     }
 
     /// Returns the content of the drop-in, or `None` if it does not exist.
-    pub fn text(&self) -> Option<String> {
+    pub(crate) fn text(&self) -> Option<String> {
         fs::read_to_string(&self.file).ok()
     }
 
     /// Returns whether the drop-in is known not to exist.
-    pub fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         matches!(self.file.try_exists(), Ok(false))
     }
 
     /// Returns the services that have such a drop-in, or a paused watchdog.
-    pub fn all() -> Vec<String> {
+    pub(crate) fn all() -> Vec<String> {
         services_in(&view::on_host(Path::new(MANAGED)), "")
     }
 
     /// Writes the drop-in, and waits until it is in force.
-    pub fn set(self, text: &str) -> io::Result<Self> {
+    pub(crate) fn set(self, text: &str) -> io::Result<Self> {
         match self
             .write(text)
             .and_then(|reload| reload.map_or(Ok(()), Reload::wait))
@@ -187,12 +187,12 @@ impl DropIn {
     }
 
     /// Removes the drop-in, and waits until the service has its own settings.
-    pub fn forget(self) {
+    pub(crate) fn forget(self) {
         self.await_removal(self.remove());
     }
 
     /// Removes the drop-in without waiting for the reload.
-    pub fn forget_in_background(self) {
+    pub(crate) fn forget_in_background(self) {
         let reload = self.remove();
         // Without the thread, only a failure goes unreported.
         let _ = thread::Builder::new().spawn(move || self.await_removal(reload));

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::path::PathBuf;
 
 /// The UIDs and GIDs that systemd allots.
-pub const IDS: RangeInclusive<u32> = 61184..=65519;
+pub(crate) const IDS: RangeInclusive<u32> = 61184..=65519;
 
 /// Returns the name of the dynamic user or group `id`. NSS knows it only with libnss-systemd.
 pub fn name_of(id: u32) -> io::Result<Option<String>> {

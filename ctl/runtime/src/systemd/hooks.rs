@@ -6,7 +6,7 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Properties;
 
 /// The properties that hold hooks. `ExecStop=` is not among them: it is there to end a job that still runs.
-pub const HOOKS: &str = "OnSuccess,OnFailure,SuccessAction,FailureAction,ExecStopPost";
+pub(crate) const HOOKS: &str = "OnSuccess,OnFailure,SuccessAction,FailureAction,ExecStopPost";
 
 /// A drop-in after which the death of a service's processes is no failure, and causes nothing.
 ///
@@ -28,7 +28,7 @@ ExecStopPost=
 ";
 
 /// Returns the hooks that a unit has.
-pub fn among(unit: &Properties) -> Vec<&'static str> {
+pub(crate) fn among(unit: &Properties) -> Vec<&'static str> {
     let is_set = |name: &&str| !["", "none"].contains(&word(unit, name));
     HOOKS.split(',').filter(is_set).collect()
 }

@@ -235,12 +235,17 @@ impl Manager {
     }
 
     /// Queues a job that stops only this unit, and does not wait for it.
-    pub fn queue_stop(self, name: &str) -> io::Result<()> {
+    pub(crate) fn queue_stop(self, name: &str) -> io::Result<()> {
         self.call("StopUnit", &(self.local(name), "ignore-dependencies"))
     }
 
     /// Creates a transient unit, starts it with this job mode, and waits for the job. Fails if the unit exists.
-    pub fn start_transient(self, name: &str, mode: &str, settings: &[Setting]) -> io::Result<()> {
+    pub(crate) fn start_transient(
+        self,
+        name: &str,
+        mode: &str,
+        settings: &[Setting],
+    ) -> io::Result<()> {
         let auxiliary_units: &[(&str, &[Setting])] = &[];
         self.run_job(
             "StartTransientUnit",
@@ -561,7 +566,7 @@ fn text(value: &Value<'_>) -> String {
 
 /// Reads `NAME=VALUE` lines.
 #[cfg(test)]
-pub fn parse(text: &str) -> Properties {
+pub(crate) fn parse(text: &str) -> Properties {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -44,7 +44,7 @@ use std::path::Path;
 const STARTERS: &str = "TriggeredBy,UpheldBy";
 
 /// Returns the obstacles of these services, and of the users' units whose main processes are among `pids` as jobs.
-pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Found>> {
+pub(crate) fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Found>> {
     let mut all = Vec::new();
     if !is_managed() {
         return Ok(all);

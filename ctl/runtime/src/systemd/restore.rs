@@ -74,7 +74,7 @@ const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the directories that systemd will create for the service `name`, or `None` if the service is unknown or
 /// already running.
-pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
+pub(crate) fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     if !is_managed() {
         return Ok(None);
     }
@@ -258,7 +258,7 @@ impl Drop for ServiceLock<'_> {
 
 /// A service that waits for its processes. It is stopped on drop.
 #[derive(Debug)]
-pub struct StandbyService {
+pub(crate) struct StandbyService {
     name: String,
     cgroup: PathBuf,
     /// The drop-in that it needs if it gets a PID namespace.
@@ -368,12 +368,12 @@ impl StandbyService {
     }
 
     /// Returns the directory of the service's cgroup.
-    pub fn cgroup(&self) -> &Path {
+    pub(crate) fn cgroup(&self) -> &Path {
         &self.cgroup
     }
 
     /// Leaves it to the caller to stop the service or set its main process. Returns its name.
-    pub fn release(mut self) -> String {
+    pub(crate) fn release(mut self) -> String {
         std::mem::take(&mut self.name)
     }
 }
@@ -387,7 +387,7 @@ impl Drop for StandbyService {
 }
 
 /// Stops a service whose processes will not arrive, killing everything in it.
-pub fn dismiss(name: &str) {
+pub(crate) fn dismiss(name: &str) {
     let _guard = ServiceLock::new(name);
     end(name);
 }
@@ -503,7 +503,7 @@ fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
 }
 
 /// Cleans up the services that a dead agent left. `claimed` are those whose processes await a commit decision.
-pub fn clean_up(claimed: &[String]) {
+pub(crate) fn clean_up(claimed: &[String]) {
     let left = DropIn::all().into_iter();
     for name in left.filter(|name| !claimed.contains(name)) {
         let _guard = ServiceLock::new(&name);

@@ -4,9 +4,9 @@
 //! Root's migration of a user's process follows only symlinks that root owns. It opens a file that the user could not only
 //! if owner and mode are the same on both hosts.
 
-pub mod file_access;
+pub(crate) mod file_access;
 pub mod login;
-pub mod privileges;
-pub mod quotas;
+pub(crate) mod privileges;
+pub(crate) mod quotas;
 pub mod selection;
 pub mod unprivileged_user;

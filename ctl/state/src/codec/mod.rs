@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Converts between a record stream and a validated tree.
 
-pub mod decode;
-pub mod encode;
+pub(crate) mod decode;
+pub(crate) mod encode;
 #[cfg(test)]
 pub(crate) mod tests;
-pub mod tree;
-pub mod validate;
+pub(crate) mod tree;
+pub(crate) mod validate;

@@ -32,11 +32,11 @@ const MAX_NOTES_SIZE: u64 = 1 << 20;
 
 /// Identifies a build of an ELF file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The GNU build ID.
-    pub id: Vec<u8>,
+    pub(crate) id: Vec<u8>,
     /// Digest of the program headers.
-    pub segments: [u8; DIGEST],
+    pub(crate) segments: [u8; DIGEST],
 }
 
 /// Reads `length` bytes at the offset `at`. Returns `None` if the file is too short.
@@ -59,7 +59,7 @@ static CACHE: Mutex<BTreeMap<CacheKey, Option<Identity>>> = Mutex::new(BTreeMap:
 
 /// Returns the identity of the file with this `status`, calling `file` to open it on a cache miss. Most files are
 /// queried several times in a migration, also while the processes are frozen.
-pub fn identity_of(
+pub(crate) fn identity_of(
     status: &Status,
     file: impl FnOnce() -> io::Result<File>,
 ) -> io::Result<Option<Identity>> {
@@ -84,7 +84,7 @@ pub fn identity_of(
 }
 
 /// Returns the identity of a file, or `None` if it is not ELF or has no build ID.
-pub fn identity(file: &File) -> io::Result<Option<Identity>> {
+pub(crate) fn identity(file: &File) -> io::Result<Option<Identity>> {
     let Some((offset, length)) = read(file, 0, HEADER)?.and_then(|header| table(&header)) else {
         return Ok(None);
     };

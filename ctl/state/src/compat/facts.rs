@@ -157,7 +157,7 @@ impl HostFacts {
     }
 
     /// Returns the features of this kernel that the other is known to lack.
-    pub fn features_missing_on<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+    pub(crate) fn features_missing_on<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
         let both = self.kernel_features.iter().zip(&other.kernel_features);
         both.flat_map(|(own, other)| own.difference(other))
             .map(String::as_str)

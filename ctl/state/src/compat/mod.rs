@@ -6,11 +6,11 @@ pub mod cpu;
 #[cfg(test)]
 pub(crate) mod cpu_models;
 pub mod cpu_use;
-pub mod elf;
+pub(crate) mod elf;
 pub mod facts;
 pub(crate) mod glibc;
 mod instructions;
-pub mod kernel_features;
+pub(crate) mod kernel_features;
 pub mod limits;
 pub mod read;
 pub mod vdso;

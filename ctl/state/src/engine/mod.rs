@@ -2,15 +2,15 @@
 //! What resources and drivers share: the [`resource::Resource`] trait, and the fdstore.
 
 pub(crate) mod cause;
-pub mod demands;
-pub mod fd_passing;
-pub mod fdstore;
+pub(crate) mod demands;
+pub(crate) mod fd_passing;
+pub(crate) mod fdstore;
 pub(crate) mod needs;
 pub(crate) mod obstacles;
 pub(crate) mod prelude;
 pub mod proxy;
 pub mod rendezvous;
-pub mod resource;
+pub(crate) mod resource;
 pub mod stage;
 pub(crate) mod states;
-pub mod task;
+pub(crate) mod task;

@@ -37,7 +37,7 @@ pub struct BlockRequest {
     /// ID of the [`pmig_wire::file::File`] that was offered.
     pub file: u32,
     /// The destination has the copy sent before the freeze; `blocks` is then meaningless.
-    pub has_first_copy: bool,
+    pub(crate) has_first_copy: bool,
     /// The blocks that the destination already has.
     pub blocks: Digests,
 }
@@ -127,12 +127,12 @@ impl BlockRequest {
 }
 
 /// Returns the SHA-256 digest of a block.
-pub fn digest(block: &[u8]) -> [u8; DIGEST] {
+pub(crate) fn digest(block: &[u8]) -> [u8; DIGEST] {
     Sha256::digest(block).into()
 }
 
 /// Returns the data extents within the first `size` bytes of a file.
-pub fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     let mut parts = Vec::new();
     let mut offset = 0;
     while let Some(start) = file::seek_content(file.as_fd(), offset, false)? {
@@ -147,7 +147,7 @@ pub fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
 }
 
 /// Returns the indices of the blocks that `parts` overlap, as disjoint ranges in ascending order.
-pub fn numbers(parts: &[Range<u64>]) -> Vec<Range<u64>> {
+pub(crate) fn numbers(parts: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut numbers: Vec<Range<u64>> = Vec::new();
     for part in parts {
         let range = part.start / BLOCK..part.end.div_ceil(BLOCK);
@@ -160,13 +160,17 @@ pub fn numbers(parts: &[Range<u64>]) -> Vec<Range<u64>> {
 }
 
 /// Returns the byte range of block `number` in a file of `size` bytes.
-pub fn span(number: u64, size: u64) -> Range<u64> {
+pub(crate) fn span(number: u64, size: u64) -> Range<u64> {
     let start = number.saturating_mul(BLOCK);
     start..start.saturating_add(BLOCK).min(size).max(start)
 }
 
 /// Reads a block into the start of `buffer` and returns it. Bytes past the end of the file read as zero.
-pub fn read<'a>(file: &File, span: &Range<u64>, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+pub(crate) fn read<'a>(
+    file: &File,
+    span: &Range<u64>,
+    buffer: &'a mut [u8],
+) -> io::Result<&'a [u8]> {
     let length = usize::try_from(span.end - span.start).unwrap_or(buffer.len());
     let block = buffer.get_mut(..length).unwrap_or_default();
     let mut done = 0;
@@ -186,7 +190,7 @@ pub fn read<'a>(file: &File, span: &Range<u64>, buffer: &'a mut [u8]) -> io::Res
 }
 
 /// Computes the block digests of the first `size` bytes of a file.
-pub fn digests(file: &File, size: u64) -> io::Result<Digests> {
+pub(crate) fn digests(file: &File, size: u64) -> io::Result<Digests> {
     let mut buffer = vec![0; BLOCK as usize];
     let mut digests = Digests::new();
     for number in numbers(&parts(file, size)?).into_iter().flatten() {

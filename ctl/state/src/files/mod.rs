@@ -5,26 +5,26 @@
 //! final names at the thaw. `docs/protocol.md` describes the exchange.
 
 pub mod blocks;
-pub mod build_ids;
+pub(crate) mod build_ids;
 pub mod chattr;
-pub mod credentials;
+pub(crate) mod credentials;
 pub(crate) mod databases;
 pub mod deltas;
 pub mod digests;
-pub mod directories;
+pub(crate) mod directories;
 pub(crate) mod held;
 pub(crate) mod host_path;
-pub mod identity;
-pub mod manifest;
-pub mod nodes;
-pub mod plan;
-pub mod shmem_log;
+pub(crate) mod identity;
+pub(crate) mod manifest;
+pub(crate) mod nodes;
+pub(crate) mod plan;
+pub(crate) mod shmem_log;
 mod sqlite_memory;
 pub mod staging;
 pub mod stale_copies;
 pub(crate) mod stamp;
 pub mod stream;
 mod temporary_directories;
-pub mod temporary_files;
+pub(crate) mod temporary_files;
 pub mod trees;
 pub(crate) mod xattrs;

@@ -43,7 +43,7 @@ fn is_inherited(parent: &Vma, child: &Vma) -> bool {
 }
 
 /// Returns the ranges of private mappings that are mapped alike in `parent` and `child`, in ascending order.
-pub fn in_common(parent: &Image, child: &Image) -> Vec<Range<u64>> {
+pub(crate) fn in_common(parent: &Image, child: &Image) -> Vec<Range<u64>> {
     let mut parts: Vec<Range<u64>> = Vec::new();
     let mut others = parent.vmas.iter().peekable();
     for one in &child.vmas {

@@ -33,17 +33,17 @@ impl OpenFile {
     }
 
     /// Returns whether it is open for writing.
-    pub fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.has(open::WRITE)
     }
 
     /// Returns whether it was created by `memfd_create`.
-    pub fn is_memory_file(&self) -> bool {
+    pub(crate) fn is_memory_file(&self) -> bool {
         self.kind() == FileKind::Memfd && self.path.starts_with(MEMFD)
     }
 
     /// Returns whether it is a regular file that was unlinked or never linked, so that its data must be sent.
-    pub fn is_deleted(&self) -> bool {
+    pub(crate) fn is_deleted(&self) -> bool {
         self.kind() == FileKind::Regular && self.has(open::UNLINKED)
     }
 
@@ -57,7 +57,7 @@ impl OpenFile {
     }
 
     /// Returns whether it is a ghost file, which the destination creates from a [`pmig_wire::ghost_files::Contents`].
-    pub fn is_made(&self) -> bool {
+    pub(crate) fn is_made(&self) -> bool {
         self.is_memory_file()
             || self.is_deleted()
             || self.is_unlinked_node()

@@ -5,17 +5,17 @@
 //! once: every reference resolves, counts are bounded, mappings are sorted and disjoint. Later code relies on that and
 //! never parses a peer's bytes again.
 
-pub mod bitmap;
+pub(crate) mod bitmap;
 pub mod capture_mode;
-pub mod cow;
+pub(crate) mod cow;
 pub mod error;
 pub mod file;
-pub mod limits;
+pub(crate) mod limits;
 pub mod parts;
 pub mod process;
 pub mod ranges;
-pub mod records;
-pub mod references;
+pub(crate) mod records;
+pub(crate) mod references;
 pub mod shmem;
 pub mod thread;
 pub mod tree;
@@ -23,7 +23,7 @@ pub mod trees;
 
 // The data types that have a field in `Tree` are in the folder of their resource, but on this floor.
 #[path = "../resources/aio/image.rs"]
-pub mod aio;
+pub(crate) mod aio;
 #[path = "../resources/apparmor/image.rs"]
 pub mod apparmor;
 #[path = "../resources/bpf/image.rs"]
@@ -51,7 +51,7 @@ pub mod inet;
 #[path = "../resources/io_uring/image.rs"]
 pub mod io_uring;
 #[path = "../resources/kernel_files/image.rs"]
-pub mod kernel_files;
+pub(crate) mod kernel_files;
 #[path = "../resources/landlock/image.rs"]
 pub mod landlock;
 #[path = "../resources/membership/image.rs"]

@@ -38,39 +38,39 @@ pub struct Image {
     /// The process itself.
     pub process: Process,
     /// What it shares with earlier processes of the tree. Shared state is recorded there and is empty here.
-    pub sharing: Sharing,
+    pub(crate) sharing: Sharing,
     /// Resource limits.
     pub limits: Limits,
     /// Its clocks.
     pub clocks: Clocks,
     /// Its namespaces.
-    pub namespaces: Namespaces,
+    pub(crate) namespaces: Namespaces,
     /// The boundaries of its address space.
     pub memory: Memory,
     /// The auxiliary vector.
-    pub auxv: Vec<u8>,
+    pub(crate) auxv: Vec<u8>,
     /// Mappings in ascending order.
     pub vmas: Vec<Vma>,
     /// Guard regions in ascending order.
-    pub guards: Vec<GuardRegion>,
+    pub(crate) guards: Vec<GuardRegion>,
     /// Protection keys; `None` if the CPU has none.
     pub keys: Option<ProtectionKeys>,
     /// NUMA policies: those of mappings in ascending order, then those of threads.
-    pub policies: Vec<NodePolicy>,
+    pub(crate) policies: Vec<NodePolicy>,
     /// Set if it shares copy-on-write pages with its parent: all of [`crate::image::cow::in_common`] except these ranges.
-    pub inherited: Option<Vec<PageRange>>,
+    pub(crate) inherited: Option<Vec<PageRange>>,
     /// Pre-copied pages, in ascending order.
     pub sent_ahead: Vec<PageRange>,
     /// Pages left to post-copy, in ascending order.
     pub left_behind: Vec<PageRange>,
     /// AIO contexts.
-    pub aio: Vec<AioImage>,
+    pub(crate) aio: Vec<AioImage>,
     /// x86 segment descriptors (LDT and TLS entries) that the program has set.
-    pub segments: Vec<Segment>,
+    pub(crate) segments: Vec<Segment>,
     /// File descriptors in ascending order.
     pub descriptors: Vec<Descriptor>,
     /// File locks that it holds.
-    pub locks: Vec<FileLock>,
+    pub(crate) locks: Vec<FileLock>,
     /// Threads that do not share the process's `files_struct`, `fs_struct` or `SEM_UNDO` list.
     pub apart: Vec<UnsharedThread>,
     /// Threads, the leader first.
@@ -78,13 +78,13 @@ pub struct Image {
     /// Seccomp filters of all threads, in ID order.
     pub filters: Vec<Filter>,
     /// Signal actions other than the default.
-    pub actions: Vec<Action>,
+    pub(crate) actions: Vec<Action>,
     /// Pending signals, in queue order.
-    pub pending: Vec<Pending>,
+    pub(crate) pending: Vec<Pending>,
     /// Armed `setitimer` timers.
-    pub interval_timers: Vec<IntervalTimer>,
+    pub(crate) interval_timers: Vec<IntervalTimer>,
     /// POSIX timers (`timer_create`).
-    pub posix_timers: Vec<PosixTimer>,
+    pub(crate) posix_timers: Vec<PosixTimer>,
     /// Its resource usage, excluding that of its live threads; `None` in a survey.
     pub usage: Option<ProcessUsage>,
 }
@@ -183,7 +183,7 @@ impl Image {
     }
 
     /// Returns the first thread that has not exited, which holds the process-wide state.
-    pub fn first_alive(&self) -> Option<&ThreadImage> {
+    pub(crate) fn first_alive(&self) -> Option<&ThreadImage> {
         self.threads.iter().find(|one| one.ended.is_none())
     }
 
@@ -199,7 +199,10 @@ impl Image {
     }
 
     /// Returns the credentials of a thread: its own, or else the leader's.
-    pub fn credentials_of<'a>(&'a self, thread: &'a ThreadImage) -> Option<&'a ThreadCredentials> {
+    pub(crate) fn credentials_of<'a>(
+        &'a self,
+        thread: &'a ThreadImage,
+    ) -> Option<&'a ThreadCredentials> {
         thread
             .credentials
             .as_ref()
@@ -216,7 +219,7 @@ impl Image {
     }
 
     /// Returns the mapping that contains `address`.
-    pub fn mapping_at(&self, address: u64) -> Option<&Vma> {
+    pub(crate) fn mapping_at(&self, address: u64) -> Option<&Vma> {
         let index = self.vmas.partition_point(|one| one.end.get() <= address);
         self.vmas
             .get(index)
@@ -224,7 +227,7 @@ impl Image {
     }
 
     /// Returns the address range of a mapping.
-    pub fn range(vma: &Vma) -> Range<u64> {
+    pub(crate) fn range(vma: &Vma) -> Range<u64> {
         vma.start.get()..vma.end.get()
     }
 }

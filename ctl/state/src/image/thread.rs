@@ -18,11 +18,11 @@ use pmig_wire::usage::ThreadUsage;
 
 /// One register set of a thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RegisterSet {
+pub(crate) struct RegisterSet {
     /// The thread and the ELF note type.
-    pub registers: Registers,
+    pub(crate) registers: Registers,
     /// Its bytes.
-    pub bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// The credentials of a thread.
@@ -40,7 +40,7 @@ pub struct Filter {
     /// The fixed part.
     pub filter: SeccompFilter,
     /// Its BPF program.
-    pub program: Vec<Instruction>,
+    pub(crate) program: Vec<Instruction>,
 }
 
 /// The CPU affinity and I/O priority of a thread.
@@ -58,7 +58,7 @@ pub struct ThreadImage {
     /// The fixed part.
     pub thread: Thread,
     /// Its register sets; empty in a survey.
-    pub registers: Vec<RegisterSet>,
+    pub(crate) registers: Vec<RegisterSet>,
     /// How to restart its interrupted system call; `None` in a survey.
     pub restart: Option<Restart>,
     /// Its credentials, if they differ from the leader's.
@@ -68,22 +68,22 @@ pub struct ThreadImage {
     /// Its `SCHED_DEADLINE` parameters, if it has that policy.
     pub deadline: Option<Deadline>,
     /// Its syscall user dispatch configuration, if enabled.
-    pub dispatch: Option<SyscallDispatch>,
+    pub(crate) dispatch: Option<SyscallDispatch>,
     /// Its seccomp state; `None` in a survey, or without seccomp.
-    pub seccomp: Option<Seccomp>,
+    pub(crate) seccomp: Option<Seccomp>,
     /// Its AppArmor label, if it is confined.
     pub label: Option<ThreadLabel>,
     /// Its resource usage; `None` in a survey.
     pub usage: Option<ThreadUsage>,
     /// Its ptrace state, if another process of the tree traces it.
-    pub trace: Option<Trace>,
+    pub(crate) trace: Option<Trace>,
     /// Its exit status, if it is a leader that has exited while other threads run.
     pub ended: Option<Ended>,
 }
 
 impl ThreadImage {
     /// Returns the TID.
-    pub fn tid(&self) -> u32 {
+    pub(crate) fn tid(&self) -> u32 {
         self.thread.tid.get()
     }
 }

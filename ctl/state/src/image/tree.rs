@@ -243,7 +243,7 @@ pub struct Uses<'a> {
 
 impl<'a> Uses<'a> {
     /// Returns the file descriptors that refer to open file `id`.
-    pub fn descriptors(&self, id: u32) -> &[Holder<'a>] {
+    pub(crate) fn descriptors(&self, id: u32) -> &[Holder<'a>] {
         self.descriptors.get(&id).map_or(&[], Vec::as_slice)
     }
 
@@ -253,7 +253,7 @@ impl<'a> Uses<'a> {
     }
 
     /// Returns whether open file `id` has a shared mapping that is or may become writable.
-    pub fn is_mapped_for_writing(&self, id: u32) -> bool {
+    pub(crate) fn is_mapped_for_writing(&self, id: u32) -> bool {
         let can_write =
             |flags: u64| flags & vma::SHARED != 0 && flags & (vma::WRITE | vma::MAY_WRITE) != 0;
         self.vmas(id)
@@ -309,7 +309,7 @@ impl Tree {
     }
 
     /// Returns the index of the process that has thread `tid`.
-    pub fn place_of_thread(&self, tid: u32) -> Option<usize> {
+    pub(crate) fn place_of_thread(&self, tid: u32) -> Option<usize> {
         let has = |image: &Image| image.threads.iter().any(|one| one.tid() == tid);
         self.processes.iter().position(has)
     }
@@ -324,13 +324,13 @@ impl Tree {
     }
 
     /// Returns the index of the process that records the address space of the process at index `place`.
-    pub fn memory_of(&self, place: usize) -> usize {
+    pub(crate) fn memory_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.memory.get();
         self.index_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
 
     /// Returns the index of the process that records the file descriptor table of the process at index `place`.
-    pub fn descriptors_of(&self, place: usize) -> usize {
+    pub(crate) fn descriptors_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.descriptors.get();
         self.index_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
@@ -342,7 +342,7 @@ impl Tree {
     }
 
     /// Returns open file `id` for modification.
-    pub fn file_mut(&mut self, id: u32) -> Option<&mut OpenFile> {
+    pub(crate) fn file_mut(&mut self, id: u32) -> Option<&mut OpenFile> {
         let index = self.files.binary_search_by_key(&id, OpenFile::id).ok()?;
         self.files.get_mut(index)
     }
@@ -353,18 +353,18 @@ impl Tree {
     }
 
     /// Returns the hugetlbfs record of open file `id`, if any.
-    pub fn huge_file(&self, id: u32) -> Option<&HugetlbImage> {
+    pub(crate) fn huge_file(&self, id: u32) -> Option<&HugetlbImage> {
         of_file(&self.huge_files, id, HugetlbImage::id)
     }
 
     /// Returns the page size of open file `id`, in bytes.
-    pub fn page_size_of(&self, id: u32) -> u64 {
+    pub(crate) fn page_size_of(&self, id: u32) -> u64 {
         self.huge_file(id)
             .map_or(PAGE_SIZE, HugetlbImage::page_size)
     }
 
     /// Returns the open files of ghost files, grouped by inode. The first of each group represents it.
-    pub fn made(&self) -> Vec<Vec<&OpenFile>> {
+    pub(crate) fn made(&self) -> Vec<Vec<&OpenFile>> {
         let mut groups: Vec<Vec<&OpenFile>> = Vec::new();
         let mut index = HashMap::new();
         for of in self.files.iter().filter(|of| of.is_made()) {
@@ -378,32 +378,32 @@ impl Tree {
     }
 
     /// Returns the state of eventfd `id`.
-    pub fn eventfd(&self, id: u32) -> Option<&Eventfd> {
+    pub(crate) fn eventfd(&self, id: u32) -> Option<&Eventfd> {
         of_file(&self.eventfds, id, |one| one.file.get())
     }
 
     /// Returns the state of signalfd `id`.
-    pub fn signalfd(&self, id: u32) -> Option<&Signalfd> {
+    pub(crate) fn signalfd(&self, id: u32) -> Option<&Signalfd> {
         of_file(&self.signalfds, id, |one| one.file.get())
     }
 
     /// Returns the state of fanotify group `id`.
-    pub fn fanotify(&self, id: u32) -> Option<&Fanotify> {
+    pub(crate) fn fanotify(&self, id: u32) -> Option<&Fanotify> {
         of_file(&self.fanotifies, id, |one| one.file.get())
     }
 
     /// Returns the state of timerfd `id`.
-    pub fn timerfd(&self, id: u32) -> Option<&Timerfd> {
+    pub(crate) fn timerfd(&self, id: u32) -> Option<&Timerfd> {
         of_file(&self.timerfds, id, |one| one.file.get())
     }
 
     /// Returns the open files that are slaves of a pty pair.
-    pub fn slaves_of(&self, pair: u32) -> impl Iterator<Item = &OpenFile> {
+    pub(crate) fn slaves_of(&self, pair: u32) -> impl Iterator<Item = &OpenFile> {
         self.ends_of(pair, false)
     }
 
     /// Returns the open file that is the master of a pty pair.
-    pub fn master_of(&self, pair: u32) -> Option<&OpenFile> {
+    pub(crate) fn master_of(&self, pair: u32) -> Option<&OpenFile> {
         self.ends_of(pair, true).next()
     }
 
@@ -417,34 +417,34 @@ impl Tree {
     }
 
     /// Returns the pty pair that is the controlling terminal of `session`.
-    pub fn terminal_of_session(&self, session: u32) -> Option<&Terminal> {
+    pub(crate) fn terminal_of_session(&self, session: u32) -> Option<&Terminal> {
         self.terminals
             .iter()
             .find(|one| session != 0 && one.session.get() == session)
     }
 
     /// Returns unix socket `id`.
-    pub fn unix_socket(&self, id: u32) -> Option<&UnixSocketImage> {
+    pub(crate) fn unix_socket(&self, id: u32) -> Option<&UnixSocketImage> {
         of_file(&self.unix_sockets, id, UnixSocketImage::id)
     }
 
     /// Returns IPv4 or IPv6 socket `id`.
-    pub fn inet_socket(&self, id: u32) -> Option<&InetSocketImage> {
+    pub(crate) fn inet_socket(&self, id: u32) -> Option<&InetSocketImage> {
         of_file(&self.inet_sockets, id, InetSocketImage::id)
     }
 
     /// Returns netlink socket `id`.
-    pub fn netlink_socket(&self, id: u32) -> Option<&NetlinkSocketImage> {
+    pub(crate) fn netlink_socket(&self, id: u32) -> Option<&NetlinkSocketImage> {
         of_file(&self.netlink_sockets, id, NetlinkSocketImage::id)
     }
 
     /// Returns packet socket `id`.
-    pub fn packet_socket(&self, id: u32) -> Option<&PacketSocketImage> {
+    pub(crate) fn packet_socket(&self, id: u32) -> Option<&PacketSocketImage> {
         of_file(&self.packet_sockets, id, PacketSocketImage::id)
     }
 
     /// Returns whether the tree has a socket record for open file `id`.
-    pub fn knows_socket(&self, id: u32) -> bool {
+    pub(crate) fn knows_socket(&self, id: u32) -> bool {
         let is_of_network = self.inet_socket(id).is_some() || self.packet_socket(id).is_some();
         is_of_network || self.netlink_socket(id).is_some() || self.unix_socket(id).is_some()
     }
@@ -455,7 +455,7 @@ impl Tree {
     }
 
     /// Returns the record of pseudo-file `id`.
-    pub fn kernel_file(&self, id: u32) -> Option<&KernelFile> {
+    pub(crate) fn kernel_file(&self, id: u32) -> Option<&KernelFile> {
         of_file(&self.kernel_files, id, |one| one.file.get())
     }
 
@@ -489,7 +489,7 @@ impl Tree {
     }
 
     /// Returns the TIDs of all threads and the PIDs of all zombies.
-    pub fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u32> + '_ {
         let tids = self.processes.iter().flat_map(|image| &image.threads);
         let ended = self.zombies.iter().map(|zombie| zombie.pid.get());
         tids.map(|one| one.tid()).chain(ended)

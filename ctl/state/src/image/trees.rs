@@ -27,7 +27,7 @@ pub struct CopiedTrees {
     /// Their directories, symlinks and further hard links, parents first.
     pub nodes: Vec<Node>,
     /// On the source, the closed files of a capture.
-    pub handles: Handles,
+    pub(crate) handles: Handles,
     /// On the source: they go into a checkpoint, which has all files that are open for writing too, and no other checkpoint.
     pub is_checkpoint: bool,
     /// On the source: whether an unprivileged user has asked, who gets only his own files.
@@ -42,9 +42,9 @@ pub struct Root {
     /// Its path as seen from the initial root.
     pub path: Vec<u8>,
     /// Whether the user has not named it.
-    pub is_optional: bool,
+    pub(crate) is_optional: bool,
     /// Whether it is on a network file system, which only a checkpoint copies.
-    pub is_shared: bool,
+    pub(crate) is_shared: bool,
 }
 
 /// A directory, symlink or further hard link in a copied tree.
@@ -60,7 +60,7 @@ pub struct Node {
 
 /// `O_PATH` descriptors by file ID. Processes that are not frozen may rename or delete a file before it is sent.
 #[derive(Debug, Clone, Default)]
-pub struct Handles(pub(crate) HashMap<u32, Arc<OwnedFd>>);
+pub(crate) struct Handles(pub(crate) HashMap<u32, Arc<OwnedFd>>);
 
 /// Handles are no part of the image.
 impl PartialEq for Handles {

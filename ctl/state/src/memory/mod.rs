@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Transfers the contents of memory: stop-and-copy, pre-copy, post-copy and flush.
 
-pub mod contents;
-pub mod cow;
+pub(crate) mod contents;
+pub(crate) mod cow;
 pub mod digests;
 pub mod fragmentation;
 pub mod page_cache;

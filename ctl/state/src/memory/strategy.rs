@@ -9,7 +9,7 @@ use pmig_proto::StrategyName;
 use std::time::Duration;
 
 /// From this many bytes on, the pause that pre-copy saves is worth the time that its setup adds to the migration.
-pub const PRECOPY_THRESHOLD: u64 = 2 << 20;
+pub(crate) const PRECOPY_THRESHOLD: u64 = 2 << 20;
 /// From this many bytes on, sending memory takes longer than all other work of a migration.
 pub const BULK_BYTES: u64 = 16 << 20;
 /// While the link's rate is unknown, up to this many bytes are sent during the freeze in preference to post-copy, which
@@ -68,7 +68,7 @@ pub const POST_COPY: Strategy = Strategy {
 };
 
 /// Pre-copy, then post-copy for the pages that are dirtied too often for pre-copy to pay.
-pub const HYBRID: Strategy = Strategy {
+pub(crate) const HYBRID: Strategy = Strategy {
     name: "hybrid",
     sends_ahead: true,
     ..POST_COPY
@@ -76,7 +76,7 @@ pub const HYBRID: Strategy = Strategy {
 
 /// Pre-copies to a shared page store, adds the dirty pages at the freeze, and resumes on the destination, which pages
 /// in from the store on demand. The source is not needed for that.
-pub const FLUSH: Strategy = Strategy {
+pub(crate) const FLUSH: Strategy = Strategy {
     name: "flush",
     needs_store: true,
     ..HYBRID

@@ -30,9 +30,9 @@
 //! the thaw.
 
 mod check;
-pub mod open_files;
+pub(crate) mod open_files;
 mod prebuild;
-pub mod process;
+pub(crate) mod process;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

@@ -111,7 +111,7 @@ pub struct UndoLog {
     pub volumes: Vec<String>,
     /// The destination of the container that leaves, if its client stays attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub attached_to: Option<String>,
+    pub(crate) attached_to: Option<String>,
     /// Who renames and removes the files, unless root does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<FileCredentials>,

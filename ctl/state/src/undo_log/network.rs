@@ -19,7 +19,7 @@ pub struct HostVeth {
     /// Name of the host end.
     pub end: Vec<u8>,
     /// The bridge that it joins when the processes run.
-    pub bridge: Vec<u8>,
+    pub(crate) bridge: Vec<u8>,
     /// The ifindex of the device in the tree's network namespace.
     pub index: u32,
     /// The mode, if the device is a macvlan, which has no host end.
@@ -55,7 +55,7 @@ pub struct NatMapping {
     /// The local endpoint as the peer sees it.
     pub outside: SocketAddr,
     /// Whether the processes opened the connection (SNAT), rather than accepted it (DNAT).
-    pub begun_inside: bool,
+    pub(crate) begun_inside: bool,
 }
 
 /// Removes addresses from this host, without losing others.

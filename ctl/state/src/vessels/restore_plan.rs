@@ -47,7 +47,7 @@ impl RestorePlan {
     }
 
     /// Returns the open file IDs of `SQPOLL` rings whose process gets its address space too late to create them.
-    pub fn early_rings(&self, tree: &Tree) -> Vec<u32> {
+    pub(crate) fn early_rings(&self, tree: &Tree) -> Vec<u32> {
         let uses = LazyCell::new(|| tree.uses());
         let is_early = |one: &&RingImage| {
             let first = uses.descriptors(one.id()).first();

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 /// The state of a fake process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Activity {
+pub(crate) enum Activity {
     /// It runs.
     Running,
     /// It is parked in this session.
@@ -45,7 +45,7 @@ pub enum Activity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FakeProcess {
     /// Its state.
-    pub activity: Activity,
+    pub(crate) activity: Activity,
     /// Stands in for its memory: it identifies the process and migrates with it.
     pub identity: u64,
 }

@@ -7,9 +7,9 @@
 #![deny(unsafe_code)]
 
 pub mod fake;
-pub mod message;
+pub(crate) mod message;
 pub mod netlink;
-pub mod request;
+pub(crate) mod request;
 
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;

@@ -26,7 +26,7 @@ pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], files: &[BorrowedFd<'_>]) -> i
 }
 
 /// Like [`send`], for a stream socket. Returns how many bytes it has taken.
-pub fn send_some(
+pub(crate) fn send_some(
     socket: BorrowedFd<'_>,
     bytes: &[u8],
     files: &[BorrowedFd<'_>],

@@ -78,7 +78,7 @@ impl Stat {
     }
 
     /// Returns the wait status of a zombie.
-    pub fn exit_code(&self) -> Option<i32> {
+    pub(crate) fn exit_code(&self) -> Option<i32> {
         self.field(52)
     }
 

@@ -26,7 +26,7 @@ const NOT_POSTCOPY: u64 = vma::SHARED
 impl Tree {
     /// Returns the mappings of the process at index `place` that are eligible for post-copy, in ascending order. There
     /// are none if another process shares or inherits its memory, or if the kernel needs its pages during the restore.
-    pub fn supplied(&self, place: usize) -> Vec<Range<u64>> {
+    pub(crate) fn supplied(&self, place: usize) -> Vec<Range<u64>> {
         let Some(image) = self.processes.get(place) else {
             return Vec::new();
         };

@@ -13,14 +13,14 @@
 //! The kernel does not wait for faults of an exiting thread. So its `clear_child_tid` word and robust futexes are sent
 //! before the thaw, together with the pages that threads use first.
 
-pub mod eligibility;
-pub mod log;
+pub(crate) mod eligibility;
+pub(crate) mod log;
 pub mod missing_pages;
-pub mod page_map;
+pub(crate) mod page_map;
 mod readahead;
 pub mod receiver;
 mod replay;
 pub mod request;
 pub mod selection;
 pub mod server;
-pub mod state;
+pub(crate) mod state;

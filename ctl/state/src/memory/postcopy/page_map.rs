@@ -8,18 +8,18 @@ use std::ops::Range;
 
 /// A contiguous run of missing pages with the same origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MissingRange {
+pub(crate) struct MissingRange {
     /// End address, exclusive.
-    pub end: u64,
+    pub(crate) end: u64,
     /// Start address on the source.
-    pub from: u64,
+    pub(crate) from: u64,
     /// Whether the pages were pre-copied to this host.
-    pub is_here: bool,
+    pub(crate) is_here: bool,
 }
 
 /// The missing pages of a process, by their current start address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MissingRanges(BTreeMap<u64, MissingRange>);
+pub(crate) struct MissingRanges(BTreeMap<u64, MissingRange>);
 
 impl MissingRange {
     /// Clips a piece that begins at `start` to `range`.
@@ -33,7 +33,7 @@ impl MissingRange {
 
 impl MissingRanges {
     /// Adds a range that overlaps no existing piece.
-    pub fn add(&mut self, range: &Range<u64>, is_here: bool) {
+    pub(crate) fn add(&mut self, range: &Range<u64>, is_here: bool) {
         let piece = MissingRange {
             end: range.end,
             from: range.start,
@@ -43,19 +43,19 @@ impl MissingRanges {
     }
 
     /// Returns whether no page is missing.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns the number of missing bytes.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let all = self.0.iter();
         all.map(|(start, piece)| piece.end.saturating_sub(*start))
             .fold(0, u64::saturating_add)
     }
 
     /// Returns the pieces in `range`, clipped to it.
-    pub fn within(&self, range: &Range<u64>) -> Vec<(u64, MissingRange)> {
+    pub(crate) fn within(&self, range: &Range<u64>) -> Vec<(u64, MissingRange)> {
         if range.is_empty() {
             return Vec::new();
         }
@@ -66,7 +66,7 @@ impl MissingRanges {
     }
 
     /// Returns up to `limit` bytes of the first piece at or after `address` for which `is_wanted` holds.
-    pub fn next(
+    pub(crate) fn next(
         &self,
         address: u64,
         limit: u64,
@@ -82,7 +82,7 @@ impl MissingRanges {
     }
 
     /// Removes and returns the pieces in `range`.
-    pub fn take(&mut self, range: &Range<u64>) -> Vec<(u64, MissingRange)> {
+    pub(crate) fn take(&mut self, range: &Range<u64>) -> Vec<(u64, MissingRange)> {
         let taken = self.within(range);
         for (start, piece) in &taken {
             let around = self.0.range_mut(..=*start).next_back();
@@ -100,7 +100,7 @@ impl MissingRanges {
     }
 
     /// Moves a range, as `mremap(2)` does.
-    pub fn shift(&mut self, from: u64, to: u64, length: u64) {
+    pub(crate) fn shift(&mut self, from: u64, to: u64, length: u64) {
         let taken = self.take(&(from..from.saturating_add(length)));
         self.take(&(to..to.saturating_add(length)));
         let place = |address: u64| to.saturating_add(address.saturating_sub(from));

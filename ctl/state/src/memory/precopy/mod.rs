@@ -20,7 +20,7 @@
 //! fifth of the time. Below 100 Mbit/s later batches are sampled too. Tracking makes the next write to a shared mapping
 //! fault, which updates the file's mtime.
 
-pub mod dirty_tracking;
+pub(crate) mod dirty_tracking;
 pub mod failures;
 pub mod order;
 pub mod receive;

@@ -50,9 +50,9 @@ pub struct Layout {
     /// In its first layout: the process whose staged address space is forked for it.
     pub parent: Option<u32>,
     /// The mappings, with their [`pmig_wire::mm::vma`] flags.
-    pub mappings: Vec<(Range<u64>, u64)>,
+    pub(crate) mappings: Vec<(Range<u64>, u64)>,
     /// The staged pages to keep. All others are dropped.
-    pub retained: Vec<Range<u64>>,
+    pub(crate) retained: Vec<Range<u64>>,
     /// Pages to add, which the destination has from earlier rounds or from its page cache.
     pub stored: Vec<Range<u64>>,
 }

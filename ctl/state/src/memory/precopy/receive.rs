@@ -58,7 +58,7 @@ const REGION: u64 = 1 << 38;
 pub type Region = (u32, u32);
 
 /// Splits an address range at region boundaries. Yields the region and the file offsets of each part.
-pub fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Range<u64>)> {
+pub(crate) fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Range<u64>)> {
     let (mut start, last) = (range.start, range.end);
     std::iter::from_fn(move || {
         let (number, offset) = (start / REGION, start % REGION);
@@ -136,7 +136,7 @@ impl PrecopiedPages {
     }
 
     /// Frees pages that are no longer needed by punching holes.
-    pub fn free(&self, pid: u32, pages: &Range<u64>) {
+    pub(crate) fn free(&self, pid: u32, pages: &Range<u64>) {
         let how = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
         for (region, part) in regions(pid, pages) {
             let length = (part.end - part.start) as i64;

@@ -9,5 +9,5 @@ pub mod check;
 mod image;
 pub(crate) mod nss;
 pub mod renumber;
-pub mod resource;
+pub(crate) mod resource;
 pub mod table;

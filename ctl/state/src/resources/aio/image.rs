@@ -6,9 +6,9 @@ use pmig_wire::aio::AioEvents;
 
 /// An AIO context (`io_setup(2)`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AioImage {
+pub(crate) struct AioImage {
     /// The fixed part.
-    pub context: AioContext,
+    pub(crate) context: AioContext,
     /// Unreaped completion events; empty in a survey.
-    pub events: Vec<(AioEvents, Vec<u8>)>,
+    pub(crate) events: Vec<(AioEvents, Vec<u8>)>,
 }

@@ -5,6 +5,6 @@
 //! vessel asks for one that is large enough, and the module gives it the original size. File I/O completes without the
 //! process, so the module waits for it during the freeze.
 
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -12,25 +12,25 @@ pub struct Labels {
     /// The labels of open files.
     pub files: Vec<FileLabel>,
     /// The profiles that the labels name, as loaded on the source.
-    pub profiles: Vec<ProfileImage>,
+    pub(crate) profiles: Vec<ProfileImage>,
 }
 
 /// An AppArmor profile on the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProfileImage {
+pub(crate) struct ProfileImage {
     /// Its mode and policy hash.
-    pub profile: Profile,
+    pub(crate) profile: Profile,
     /// Its name.
-    pub name: Vec<u8>,
+    pub(crate) name: Vec<u8>,
     /// Earlier checkpoints lack it.
-    pub compilation: Option<Compilation>,
+    pub(crate) compilation: Option<Compilation>,
 }
 
 /// What a profile was compiled for and from, as digests. In a record it follows the name and a NUL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Compilation {
+pub(crate) struct Compilation {
     /// The build of the kernel.
-    pub kernel: [u8; 32],
+    pub(crate) kernel: [u8; 32],
     /// The source text; zeros if no file has it, as for the profiles that container engines generate.
-    pub text: [u8; 32],
+    pub(crate) text: [u8; 32],
 }

@@ -5,9 +5,9 @@
 //! profile only for further permissions, and `SO_PEERSEC` shows the label, so both are restored. An unaccepted
 //! connection is not a file yet: after a migration, `SO_PEERSEC` reports its client as unconfined.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
-pub mod securityfs;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod securityfs;
 mod source_text;

@@ -21,7 +21,7 @@ const PIECE: usize = 32 * 1024;
 
 impl Tree {
     /// Returns the open files that refer to `map`.
-    pub fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> {
+    pub(crate) fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> {
         let number = self.file(map.map.file.get()).map(|of| of.file.special);
         let leads_there =
             move |of: &&OpenFile| of.kind() == FileKind::BpfMap && Some(of.file.special) == number;

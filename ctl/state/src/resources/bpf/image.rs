@@ -9,5 +9,5 @@ pub struct BpfImage {
     /// The fixed part.
     pub map: BpfMap,
     /// All keys, followed by all values.
-    pub elements: Vec<u8>,
+    pub(crate) elements: Vec<u8>,
 }

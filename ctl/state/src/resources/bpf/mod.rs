@@ -6,7 +6,7 @@
 //! write-only, or closed while the map is still mapped. The restore helper creates it, so that the right cgroup is
 //! charged. After the agent has filled and frozen it, the helper opens it by ID once for each open file.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

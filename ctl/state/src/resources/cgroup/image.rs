@@ -7,10 +7,10 @@ use std::ffi::CStr;
 const MAX_PATH: usize = 4096;
 
 /// The interface file that enables controllers for child cgroups.
-pub const CONTROLLERS: &str = "cgroup.subtree_control";
+pub(crate) const CONTROLLERS: &str = "cgroup.subtree_control";
 
 /// Extended attribute that marks cgroups created by pmig. They are removed when the processes migrate away.
-pub const CREATED_XATTR: &CStr = c"trusted.pmig";
+pub(crate) const CREATED_XATTR: &CStr = c"trusted.pmig";
 
 /// Location of a cgroup that contains only the tree and belongs to neither a service nor a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct CgroupLocation {
     /// Its path relative to the root cgroup of the host.
     pub path: String,
     /// Whether it is a systemd scope.
-    pub is_scope: bool,
+    pub(crate) is_scope: bool,
 }
 
 impl CgroupLocation {
@@ -60,7 +60,7 @@ pub struct CgroupImage {
     /// UID and GID of its directory.
     pub owner: (u32, u32),
     /// Whether the owner also owns all of its interface files.
-    pub is_whole: bool,
+    pub(crate) is_whole: bool,
     /// Whether its `cgroup.type` is other than `domain`, which cannot be restored.
     pub is_odd: bool,
     /// Names and values of its interface files and extended attributes.
@@ -69,7 +69,7 @@ pub struct CgroupImage {
 
 /// Returns whether an interface file or extended attribute of a cgroup is a setting that can be applied on another
 /// host. The others trigger an action when written, name block devices of one host, or duplicate another setting.
-pub fn is_setting(name: &str) -> bool {
+pub(crate) fn is_setting(name: &str) -> bool {
     const OTHERS: [&str; 5] = [
         "trusted.pmig",
         "memory.reclaim",
@@ -90,6 +90,6 @@ pub fn is_setting(name: &str) -> bool {
 }
 
 /// Returns whether a setting of the tree's top cgroup is set by the manager of its child cgroups.
-pub fn is_top_cgroup_setting(name: &str) -> bool {
+pub(crate) fn is_top_cgroup_setting(name: &str) -> bool {
     name == CONTROLLERS || name.starts_with("user.") || name.starts_with("trusted.")
 }

@@ -3,9 +3,9 @@
 //!
 //! Each vessel enters its cgroup before it has memory, so that the memory is charged there. Limits are applied last.
 
-pub mod capture;
-pub mod codec;
+pub(crate) mod capture;
+pub(crate) mod codec;
 pub mod filters;
 pub mod prepare;
-pub mod resource;
+pub(crate) mod resource;
 pub mod restore;

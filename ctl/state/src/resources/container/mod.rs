@@ -5,5 +5,5 @@ pub mod codec;
 pub mod deputy;
 pub mod network;
 pub mod renumber;
-pub mod resource;
+pub(crate) mod resource;
 mod streams;

@@ -6,4 +6,4 @@
 //! [`note`] of what the threads have asked for, and the next migration sends that.
 
 pub mod note;
-pub mod resource;
+pub(crate) mod resource;

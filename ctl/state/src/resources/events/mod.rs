@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! eventfd, signalfd, timerfd and epoll.
 
-pub mod busy_poll;
-pub mod capture;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod busy_poll;
+pub(crate) mod capture;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

@@ -17,7 +17,7 @@ type Owners = [u32; 3];
 
 /// Encodes the records that make the module swap the address spaces of threads and their helpers. TIDs are those of
 /// this host.
-pub fn mm_swap_records(threads: &[(u32, u32)]) -> Vec<u8> {
+pub(crate) fn mm_swap_records(threads: &[(u32, u32)]) -> Vec<u8> {
     pair_records(threads, |record| &mut record.memory)
 }
 
@@ -42,7 +42,7 @@ impl Tree {
     /// result is empty if each thread uses those of its process and no other process does.
     ///
     /// `host_tid` maps a TID of the image to that of the restored thread. Returns `None` if it fails for one.
-    pub fn shares(&self, host_tid: impl Fn(u32) -> Option<u32>) -> Option<Vec<u8>> {
+    pub(crate) fn shares(&self, host_tid: impl Fn(u32) -> Option<u32>) -> Option<Vec<u8>> {
         let mut buffer = Buffer::default();
         let here = |tid: u32| match tid {
             0 => Some(U32::ZERO),
@@ -104,7 +104,7 @@ impl Image {
 
     /// Returns whether thread `tid` uses the `SEM_UNDO` list of its process, and the process is the first user of that
     /// list.
-    pub fn undoes_with_process(&self, tid: u32) -> bool {
+    pub(crate) fn undoes_with_process(&self, tid: u32) -> bool {
         let mut apart = self.apart.iter().map(|one| &one.apart);
         self.sharing.undo.get() == 0
             && !apart.any(|own| own.tid.get() == tid && own.undo.get() != 0)
@@ -138,7 +138,7 @@ impl Image {
     }
 
     /// Looks up `fd` in the table that `tid` names, as in [`FdTableView::tid`].
-    pub fn descriptor(&self, tid: u32, fd: u32) -> Option<&Descriptor> {
+    pub(crate) fn descriptor(&self, tid: u32, fd: u32) -> Option<&Descriptor> {
         let table = self.tables().find(|one| one.tid == tid)?;
         let all = table.descriptors;
         let index = all.binary_search_by_key(&fd, |one| one.fd.get()).ok()?;

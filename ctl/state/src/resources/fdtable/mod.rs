@@ -6,7 +6,7 @@
 //! with a sibling or grandparent but not with the process in between, a temporary thread there keeps it until all
 //! processes exist.
 
-pub mod codec;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

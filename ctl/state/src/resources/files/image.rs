@@ -12,12 +12,12 @@ pub struct UnreadText {
     /// The text; empty in a survey.
     pub bytes: Vec<u8>,
     /// Whether the file ends after it.
-    pub is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl OpenFile {
     /// Returns whether it is a removed directory or an unlinked FIFO.
-    pub fn is_unlinked_node(&self) -> bool {
+    pub(crate) fn is_unlinked_node(&self) -> bool {
         matches!(self.kind(), FileKind::Directory | FileKind::Fifo) && self.has(open::UNLINKED)
     }
 }

@@ -5,10 +5,10 @@
 //! bounded walk of the mount.
 
 pub mod capture;
-pub mod check;
-pub mod codec;
-pub mod former_names;
-pub mod hard_links;
-pub mod ownership;
-pub mod resource;
-pub mod restore;
+pub(crate) mod check;
+pub(crate) mod codec;
+pub(crate) mod former_names;
+pub(crate) mod hard_links;
+pub(crate) mod ownership;
+pub(crate) mod resource;
+pub(crate) mod restore;

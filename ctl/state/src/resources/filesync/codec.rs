@@ -196,13 +196,13 @@ impl Tree {
     }
 
     /// Returns the owner and mode that file `id` had on the source, if they were recorded.
-    pub fn access(&self, id: u32) -> Option<&Access> {
+    pub(crate) fn access(&self, id: u32) -> Option<&Access> {
         let found = self.access.binary_search_by_key(&id, |one| one.file.get());
         self.access.get(found.ok()?)
     }
 
     /// Returns the extended attributes of the inode that open file `id` represents.
-    pub fn attributes_of(&self, id: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(crate) fn attributes_of(&self, id: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
         let first = self.attributes.partition_point(|one| one.file < id);
         let own = self.attributes.get(first..).unwrap_or_default().iter();
         own.take_while(move |one| one.file == id)
@@ -211,7 +211,7 @@ impl Tree {
 
     /// Returns the paths at which the destination creates something other than a copy: deleted files and directories,
     /// FIFOs, unix sockets.
-    pub fn ghost_paths(&self) -> BTreeSet<&[u8]> {
+    pub(crate) fn ghost_paths(&self) -> BTreeSet<&[u8]> {
         let is_in_directory = |of: &&OpenFile| of.is_made() && !of.is_memory_file();
         let files = self.files.iter().filter(is_in_directory);
         let sockets = self.unix_sockets.iter().filter(|end| self.needs_place(end));

@@ -39,7 +39,7 @@ pub struct StaleCopy {
     /// Its size when the processes left, in bytes.
     pub size: u64,
     /// Its mtime: seconds and nanoseconds.
-    pub mtime: (i64, u32),
+    pub(crate) mtime: (i64, u32),
 }
 
 impl From<&StaleCopy> for filesync::Remnant {
@@ -64,7 +64,7 @@ pub struct AncestorDirectory {
 
 impl AncestorDirectory {
     /// Returns whether it has been removed on the source.
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.directory.mode.get() & filesync::DIRECTORY_REMOVED != 0
     }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The records of the files that are copied. [`crate::files`] copies them.
 
-pub mod codec;
-pub mod resource;
+pub(crate) mod codec;
+pub(crate) mod resource;
 pub(crate) mod tree_codec;

@@ -8,7 +8,7 @@ use pmig_wire::event::InotifyWatch;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     /// The fixed part.
-    pub watch: InotifyWatch,
+    pub(crate) watch: InotifyWatch,
     /// The watched path as seen from the initial root.
     pub path: Vec<u8>,
 }

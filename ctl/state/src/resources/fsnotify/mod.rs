@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! inotify and fanotify.
 
-pub mod capture;
-pub mod fanotify;
-pub mod inotify;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod capture;
+pub(crate) mod fanotify;
+pub(crate) mod inotify;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;
 mod walk;

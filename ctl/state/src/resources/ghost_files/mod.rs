@@ -5,13 +5,13 @@
 //! the open file that `memfd_create` returned, because any other writable one makes `execve` fail with `ETXTBSY`.
 
 pub mod capture;
-pub mod check;
-pub mod codec;
-pub mod nodes;
-pub mod pending_file;
+pub(crate) mod check;
+pub(crate) mod codec;
+pub(crate) mod nodes;
+pub(crate) mod pending_file;
 pub mod precopied_shmem;
-pub mod removed_directories;
-pub mod resource;
-pub mod restore;
-pub mod shmem;
-pub mod xattr;
+pub(crate) mod removed_directories;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod shmem;
+pub(crate) mod xattr;

@@ -192,11 +192,11 @@ pub struct HomefsRecords {
     /// On the source: the PID of the client whose mounts the processes have. Never in a record.
     pub client: Option<u32>,
     /// On the destination of a view: the paths that are its own.
-    pub mount_points: Option<Vec<MountPoint>>,
+    pub(crate) mount_points: Option<Vec<MountPoint>>,
     /// There too: the open files of the operating system that it lacks.
-    pub filled_in: Vec<Vec<u8>>,
+    pub(crate) filled_in: Vec<Vec<u8>>,
     /// There too: whether this is the home node, where the view ends.
-    pub is_back: bool,
+    pub(crate) is_back: bool,
 }
 
 impl HomefsRecords {

@@ -15,7 +15,7 @@ pub mod export;
 mod grants;
 pub(crate) mod intercept;
 pub mod locks;
-pub mod resource;
+pub(crate) mod resource;
 pub mod restore;
 pub mod select;
 mod stand_ins;

@@ -20,7 +20,7 @@ impl HugetlbImage {
     }
 
     /// Returns its page size in bytes.
-    pub fn page_size(&self) -> u64 {
+    pub(crate) fn page_size(&self) -> u64 {
         1 << self.file.page_shift
     }
 }

@@ -8,6 +8,6 @@
 //! and reservations. hugetlbfs has no `write`, so the destination calls `fallocate` and fills them through a mapping. A
 //! named file is never assumed to match the destination's, because writes through a mapping do not change its times.
 
-pub mod check;
-pub mod codec;
-pub mod resource;
+pub(crate) mod check;
+pub(crate) mod codec;
+pub(crate) mod resource;

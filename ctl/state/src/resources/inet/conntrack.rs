@@ -97,7 +97,7 @@ fn way(content: &[u8]) -> Option<Tuple> {
 }
 
 /// Returns an endpoint as it appears in packets: an IPv4-mapped IPv6 address becomes IPv4.
-pub fn plain(end: SocketAddr) -> SocketAddr {
+pub(crate) fn plain(end: SocketAddr) -> SocketAddr {
     SocketAddr::new(end.ip().to_canonical(), end.port())
 }
 
@@ -150,7 +150,7 @@ impl NatMapping {
     }
 
     /// Creates the conntrack entry in the calling thread's network namespace.
-    pub fn make(&self) -> io::Result<()> {
+    pub(crate) fn make(&self) -> io::Result<()> {
         // A stale entry may remain from an earlier stay on this host.
         self.forget();
         let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL | libc::NLM_F_ACK;
@@ -158,7 +158,7 @@ impl NatMapping {
     }
 
     /// Deletes the conntrack entries for both directions from the calling thread's network namespace.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         for way in [(self.own, self.peer), (self.peer, self.outside)] {
             let old = [header(self.own.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
             // The entry may not exist.

@@ -48,17 +48,17 @@ pub struct InetSocketImage {
     /// Its TCP state, if it is a TCP connection.
     pub connection: Option<TcpConnection>,
     /// Receive queue: bytes that the program has not read.
-    pub received: Vec<u8>,
+    pub(crate) received: Vec<u8>,
     /// Send queue: bytes that the peer has not acknowledged.
-    pub sent: Vec<u8>,
+    pub(crate) sent: Vec<u8>,
     /// Its multicast memberships, each with the interface name.
     pub groups: Vec<(Group, Vec<u8>)>,
     /// Queued datagrams, each with its payload.
-    pub datagrams: Vec<(Datagram, Vec<u8>)>,
+    pub(crate) datagrams: Vec<(Datagram, Vec<u8>)>,
     /// Socket options that differ from the defaults.
     pub options: Vec<OptionValue>,
     /// The address that its peer sees, if the host applies conntrack NAT to the connection.
-    pub translation: Option<Translation>,
+    pub(crate) translation: Option<Translation>,
 }
 
 impl InetSocketImage {
@@ -105,7 +105,7 @@ impl InetSocketImage {
     }
 
     /// Returns whether it is a listening socket.
-    pub fn is_listening(&self) -> bool {
+    pub(crate) fn is_listening(&self) -> bool {
         self.socket.state.get() == state::LISTEN
     }
 
@@ -125,12 +125,12 @@ impl InetSocketImage {
     }
 
     /// Returns its local and remote address as packets have them: an IPv4-mapped address is IPv4.
-    pub fn tuple(&self) -> [SocketAddr; 2] {
+    pub(crate) fn tuple(&self) -> [SocketAddr; 2] {
         [self.own(), self.peer()].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()))
     }
 
     /// Returns the address and port that its peer sees, if NAT changes them.
-    pub fn outside(&self) -> Option<SocketAddr> {
+    pub(crate) fn outside(&self) -> Option<SocketAddr> {
         let own = self.translation.as_ref()?;
         let address = address_of(own.family.get(), own.address);
         Some(SocketAddr::new(
@@ -141,7 +141,7 @@ impl InetSocketImage {
 
     /// Encodes the requests with which the module restores the socket's state, one per buffer. `listener` is the fd of
     /// the socket whose accept queue holds it, or 0.
-    pub fn state_records(&self, listener: u32) -> Vec<Vec<u8>> {
+    pub(crate) fn state_records(&self, listener: u32) -> Vec<Vec<u8>> {
         let mut socket = self.socket;
         socket.listener.set(listener);
         let connection = self.connection.iter().map(|connection| {
@@ -160,13 +160,13 @@ impl InetSocketImage {
     }
 
     /// Returns whether it is connected or connecting.
-    pub fn has_peer(&self) -> bool {
+    pub(crate) fn has_peer(&self) -> bool {
         self.socket.peer_port.get() != 0 || self.socket.state.get() == state::ESTABLISHED
     }
 
     /// Returns whether it may get another local address on the destination if its own does not migrate: the program has
     /// not bound one, and no connection depends on it.
-    pub fn can_change_address(&self) -> bool {
+    pub(crate) fn can_change_address(&self) -> bool {
         self.kind() != libc::SOCK_STREAM as u32 && !self.has(property::OWN_ADDRESS)
     }
 

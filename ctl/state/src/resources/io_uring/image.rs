@@ -16,13 +16,13 @@ use pmig_wire::io_uring::REGION_BUFFERS;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingImage {
     /// The fixed part.
-    pub ring: Ring,
+    pub(crate) ring: Ring,
     /// Its registered files and buffers, each kind in ascending order.
-    pub slots: Vec<RingSlot>,
+    pub(crate) slots: Vec<RingSlot>,
     /// Its provided buffer groups in ascending order, each with its buffer list.
     pub groups: Vec<(RingGroup, Vec<u8>)>,
     /// Its SQPOLL thread.
-    pub poller: Option<RingPoller>,
+    pub(crate) poller: Option<RingPoller>,
     /// The addresses of its rings, if the program supplied the memory (`IORING_SETUP_NO_MMAP`).
     pub memory: Option<RingMemory>,
     /// The credentials under which it runs submissions.

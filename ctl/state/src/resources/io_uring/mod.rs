@@ -10,7 +10,7 @@
 //! would submit whatever is queued, even in a vessel, so its ring migrates only with an empty submission queue. The
 //! program is told that the thread sleeps, and wakes it.
 
-pub mod codec;
+pub(crate) mod codec;
 mod features;
-pub mod resource;
-pub mod restore;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -8,7 +8,7 @@
 //! the unread text of a `seq_file`; for any other partly read file the source waits for the reader. Some files show
 //! what their opener may see, so the process must still have the privileges with which it opened them.
 
-pub mod capture;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod capture;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

@@ -12,9 +12,9 @@ use pmig_wire::record::Record;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Landlock {
     /// The domains in ID order, parents first.
-    pub domains: Vec<LandlockDomain>,
+    pub(crate) domains: Vec<LandlockDomain>,
     /// Their rules.
-    pub rules: Vec<RuleImage>,
+    pub(crate) rules: Vec<RuleImage>,
     /// Threads and zombies. In a survey, some may have started or exited since their process was inspected.
     pub threads: Vec<LandlockThread>,
     /// Open files.
@@ -23,18 +23,18 @@ pub struct Landlock {
 
 /// A rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RuleImage {
+pub(crate) struct RuleImage {
     /// The fixed part.
-    pub rule: LandlockRule,
+    pub(crate) rule: LandlockRule,
     /// The file handle of its inode on the source; may be empty.
-    pub handle: Vec<u8>,
+    pub(crate) handle: Vec<u8>,
     /// The path of its inode, see [`rule::LOCATED`].
-    pub path: Vec<u8>,
+    pub(crate) path: Vec<u8>,
 }
 
 impl RuleImage {
     /// Returns whether any of these [`rule`] bits is set.
-    pub fn has(&self, flags: u32) -> bool {
+    pub(crate) fn has(&self, flags: u32) -> bool {
         self.rule.flags.get() & flags != 0
     }
 

@@ -8,8 +8,8 @@
 //! Each domain is created once, within its parent, so tasks that shared or nested domains still do, as ptrace and
 //! scopes require. Open files get back the domain that opened them, and whether `ftruncate` and `ioctl` were denied.
 
-pub mod capture;
-pub mod codec;
-pub mod obstacles;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod obstacles;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -4,8 +4,8 @@
 //! A `flock` or OFD lock lasts as long as its open file, which a mapping alone can keep. The module captures such
 //! locks, and the vessel takes them before it closes the file descriptors of the fdstore.
 
-pub mod capture;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod resource;
+pub(crate) mod restore;
 mod scope;
-pub mod validate;
+pub(crate) mod validate;

@@ -9,11 +9,11 @@ use pmig_wire::membership::Login;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memberships {
     /// Threads and zombies whose login UID is set.
-    pub logins: Vec<Login>,
+    pub(crate) logins: Vec<Login>,
     /// The cgroup of each thread in each v1 hierarchy.
     pub cgroups: Vec<CgroupMember>,
     /// Autogroups whose nice value is not 0.
-    pub autogroups: Vec<Autogroup>,
+    pub(crate) autogroups: Vec<Autogroup>,
 }
 
 /// A cgroup in a v1 hierarchy.
@@ -63,7 +63,7 @@ impl CgroupPath {
     }
 
     /// Returns whether the hierarchy name is valid and the path cannot escape the hierarchy.
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,=".contains(&byte);
         let is_name = |name: &[u8]| {
             name != b"." && name != b".." && !name.contains(&0) && !name.contains(&b'\n')

@@ -6,10 +6,10 @@
 //! hierarchies without controllers, and one that belongs to a systemd unit is named in a note. A cgroup namespace keeps
 //! its root in each hierarchy.
 
-pub mod autogroup;
-pub mod capture;
-pub mod cgroup_v1;
-pub mod codec;
-pub mod loginuid;
-pub mod resource;
-pub mod restore;
+pub(crate) mod autogroup;
+pub(crate) mod capture;
+pub(crate) mod cgroup_v1;
+pub(crate) mod codec;
+pub(crate) mod loginuid;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -5,6 +5,6 @@
 //! of tmpfs, and so of all shared memory, belong to the file, and a mapping may not show them or may have an older one.
 //! The restore helper sets them before the file has data, and again after all mappings have got their own.
 
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

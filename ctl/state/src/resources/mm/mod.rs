@@ -6,8 +6,8 @@
 //! keys that the program has freed. It then assigns them, lets the kernel take its execute-only key, and frees the
 //! rest. Guards and keys are set once all processes exist, so that no child inherits them.
 
-pub mod guard_regions;
-pub mod pkeys;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod guard_regions;
+pub(crate) mod pkeys;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

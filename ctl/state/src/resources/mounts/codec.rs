@@ -109,7 +109,7 @@ impl Tree {
     }
 
     /// Returns whether `path` is in a mount that is private to the tree, whose files must be sent.
-    pub fn is_private(&self, path: &[u8]) -> bool {
+    pub(crate) fn is_private(&self, path: &[u8]) -> bool {
         self.source_at(path).is_some_and(MountSource::has_own_files)
     }
 
@@ -120,7 +120,7 @@ impl Tree {
 
     /// Returns whether `path` is in a private mount that overlays files of the destination: lower layers, or a
     /// container image.
-    pub fn is_layered(&self, path: &[u8]) -> bool {
+    pub(crate) fn is_layered(&self, path: &[u8]) -> bool {
         self.source_at(path) == Some(MountSource::Overlay)
             || self.container.is_some() && self.is_private(path)
     }
@@ -150,7 +150,7 @@ impl Tree {
     }
 
     /// Returns whether `path` belongs to `mount`: it is the mount point, or `mount` is the nearest mount above it.
-    pub fn has_node(&self, mount: &MountPoint, path: &[u8]) -> bool {
+    pub(crate) fn has_node(&self, mount: &MountPoint, path: &[u8]) -> bool {
         let is_around = |one: &&MountPoint| one.path != path && is_below(path, &one.path);
         let nearest = self.mounts.iter().filter(is_around);
         let nearest = nearest.max_by_key(|one| one.path.len());

@@ -54,18 +54,18 @@ impl Node {
 }
 
 /// Returns whether a device has no state and exposes no secrets.
-pub fn is_harmless_device(special: u64) -> bool {
+pub(crate) fn is_harmless_device(special: u64) -> bool {
     DEVICES.contains(&(libc::major(special), libc::minor(special)))
 }
 
 /// Returns whether a node is a whiteout, which hides an entry of a lower layer.
-pub fn is_whiteout(node: &MountNode) -> bool {
+pub(crate) fn is_whiteout(node: &MountNode) -> bool {
     node.flags.get() & NODE_GONE != 0
 }
 
 impl MountPoint {
     /// Returns the host paths that it exposes: the bind source, or the overlay layers.
-    pub fn host_paths(&self) -> Vec<&[u8]> {
+    pub(crate) fn host_paths(&self) -> Vec<&[u8]> {
         match self.source {
             MountSource::Bind => vec![&self.from],
             MountSource::Overlay => self.from.split(|byte| *byte == b':').collect(),
@@ -74,7 +74,7 @@ impl MountPoint {
     }
 
     /// For a [`MountSource::Processes`] procfs, returns the PID of its PID namespace's init and its mount options.
-    pub fn shown_init(&self) -> Option<(u32, &str)> {
+    pub(crate) fn shown_init(&self) -> Option<(u32, &str)> {
         let (init, options) = std::str::from_utf8(&self.from).ok()?.split_once(',')?;
         let is_it = self.source == MountSource::Processes;
         is_it.then_some((init.parse().ok()?, options))

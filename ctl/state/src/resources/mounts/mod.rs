@@ -11,13 +11,13 @@
 
 pub mod binds;
 pub mod capture;
-pub mod codec;
+pub(crate) mod codec;
 pub mod container;
-pub mod contents;
+pub(crate) mod contents;
 mod dynamic_user;
 pub mod nodes;
-pub mod overlay;
-pub mod resource;
+pub(crate) mod overlay;
+pub(crate) mod resource;
 pub mod restore;
 pub mod saved_binds;
 pub(crate) mod xattrs;

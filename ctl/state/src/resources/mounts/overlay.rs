@@ -42,16 +42,16 @@ const WORK: &str = "pmig-work";
 
 /// The layers of an overlay.
 #[derive(Debug)]
-pub struct Layers {
+pub(crate) struct Layers {
     /// Lower directories on the host, topmost first, escaped by [`pmig_sys::procfs::names::escape`].
-    pub lower: Vec<String>,
+    pub(crate) lower: Vec<String>,
     /// The upper directory; `None` for a read-only overlay.
-    pub upper: Option<File>,
+    pub(crate) upper: Option<File>,
 }
 
 impl Layers {
     /// Finds the layers of the overlay that the thread `tid` sees at `point`.
-    pub fn at(tid: u32, point: &[u8]) -> io::Result<Self> {
+    pub(crate) fn at(tid: u32, point: &[u8]) -> io::Result<Self> {
         let mut all = mountinfo::of(&tid.to_string())?.into_iter();
         let found = all.find(|one| one.point == point);
         Self::of(tid, &found.ok_or(io::ErrorKind::NotFound)?)
@@ -59,7 +59,7 @@ impl Layers {
 
     /// Finds the layers of a mount of the thread `tid`. This can fail, because the kernel reports the paths as they
     /// were at mount time.
-    pub fn of(tid: u32, mount: &MountInfo) -> io::Result<Self> {
+    pub(crate) fn of(tid: u32, mount: &MountInfo) -> io::Result<Self> {
         let values = |name| mountinfo::values(mount, name);
         if mount.root != b"/" {
             return Err(io::Error::other("a bind mount of a subdirectory"));
@@ -121,7 +121,7 @@ fn beneath(tid: u32, point: &Path) -> io::Result<File> {
 }
 
 /// Returns a detached tmpfs with an overlay of `lower` mounted on top. The upper layer is empty.
-pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
+pub(crate) fn make(lower: &[File]) -> io::Result<OwnedFd> {
     let memory = FileSystem::new(c"tmpfs")?.mount(0)?;
     let overlay = FileSystem::new(c"overlay")?;
     let mut layers = Vec::new();

@@ -39,7 +39,7 @@ const LAST_SIGNAL: u32 = 64;
 
 impl Tree {
     /// Returns the open files that refer to `queue`.
-    pub fn files_of_queue<'a>(
+    pub(crate) fn files_of_queue<'a>(
         &'a self,
         queue: &PosixQueue,
     ) -> impl Iterator<Item = &'a OpenFile> + use<'a> {
@@ -49,7 +49,7 @@ impl Tree {
     }
 
     /// Returns an fd of `queue` in the process at index `place`.
-    pub fn descriptor_of_queue(&self, queue: &PosixQueue, place: usize) -> Option<u32> {
+    pub(crate) fn descriptor_of_queue(&self, queue: &PosixQueue, place: usize) -> Option<u32> {
         let files: HashSet<u32> = self.files_of_queue(queue).map(OpenFile::id).collect();
         let image = self.processes.get(self.descriptors_of(place))?;
         let mut all = image.descriptors.iter();

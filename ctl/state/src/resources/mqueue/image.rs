@@ -14,18 +14,18 @@ const MAX_NAME: usize = 255;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PosixQueue {
     /// The fixed part.
-    pub queue: Mqueue,
+    pub(crate) queue: Mqueue,
     /// Queued messages, in receive order.
     pub messages: Vec<PosixMessage>,
     /// The `mq_notify` registration, if any.
-    pub notification: Option<MqueueNotification>,
+    pub(crate) notification: Option<MqueueNotification>,
 }
 
 /// A queued message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PosixMessage {
     /// Its priority.
-    pub priority: u32,
+    pub(crate) priority: u32,
     /// Its payload.
     pub bytes: Vec<u8>,
 }
@@ -39,7 +39,7 @@ impl PosixQueue {
 
 impl OpenFile {
     /// Returns the queue name as the `mq_open` system call takes it; `None` for an unlinked queue.
-    pub fn queue_name(&self) -> Option<&[u8]> {
+    pub(crate) fn queue_name(&self) -> Option<&[u8]> {
         let is_named = self.kind() == FileKind::MessageQueue && !self.has(open::UNLINKED);
         let name = self.path.strip_prefix(b"/").filter(|_| is_named)?;
         let is_good = !name.is_empty() && name.len() <= MAX_NAME && !name.contains(&b'/');

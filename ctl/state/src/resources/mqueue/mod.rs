@@ -9,7 +9,7 @@
 //! `mq_notify`, which is why that comes last. A blocked call simply restarts, since its timeout is absolute. Cleanup
 //! unlinks a name only while it still refers to the same queue.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -5,4 +5,4 @@
 //! The mapped caches are a [file rule](crate::image::file_rules::Rule::HostCache).
 
 pub mod capture;
-pub mod resource;
+pub(crate) mod resource;

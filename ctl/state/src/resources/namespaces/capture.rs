@@ -405,6 +405,6 @@ pub(crate) fn shares_ipc_namespace(tree: &Tree) -> bool {
 
 /// Returns whether a process and its descendants can keep their PIDs on another host: they are in a PID namespace that
 /// pmig created, or in one that contains only them.
-pub fn has_movable_pids(pid: u32) -> bool {
+pub(crate) fn has_movable_pids(pid: u32) -> bool {
     is_pmig(pid) || require_whole(pid).is_ok()
 }

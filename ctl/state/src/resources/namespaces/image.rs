@@ -13,7 +13,7 @@ use pmig_wire::namespace::DEVICE_UP;
 use std::collections::HashMap;
 
 /// Path of the boot ID ([`pmig_wire::namespace::Boot`]).
-pub const BOOT_ID_PATH: &[u8] = b"/proc/sys/kernel/random/boot_id";
+pub(crate) const BOOT_ID_PATH: &[u8] = b"/proc/sys/kernel/random/boot_id";
 
 /// The names of a UTS namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,11 +21,11 @@ pub struct UtsImage {
     /// The hostname.
     pub host: Vec<u8>,
     /// The NIS domain name.
-    pub domain: Vec<u8>,
+    pub(crate) domain: Vec<u8>,
 }
 
 /// Per-IPC-namespace sysctls, relative to `/proc/sys` (ipc/ipc_sysctl.c, ipc/mq_sysctl.c).
-pub const IPC_SYSCTLS: [&str; 13] = [
+pub(crate) const IPC_SYSCTLS: [&str; 13] = [
     "kernel/shmmax",
     "kernel/shmall",
     "kernel/shmmni",
@@ -43,7 +43,7 @@ pub const IPC_SYSCTLS: [&str; 13] = [
 
 /// Sysctl directories of a network namespace, excluding those of devices other than `lo`. `conf/all` comes before the
 /// per-device directories, because writing it changes them.
-pub const NETWORK_SYSCTLS: [&str; 14] = [
+pub(crate) const NETWORK_SYSCTLS: [&str; 14] = [
     "net/core",
     "net/ipv4",
     "net/ipv6",
@@ -80,7 +80,7 @@ pub(crate) fn is_sparse_sysctl(name: &str) -> bool {
 }
 
 /// Returns the sysctl directories of the network device `name`.
-pub fn device_sysctls(name: &[u8]) -> [String; 4] {
+pub(crate) fn device_sysctls(name: &[u8]) -> [String; 4] {
     let name = names::escape(name);
     ["ipv4/conf", "ipv4/neigh", "ipv6/conf", "ipv6/neigh"].map(|kind| format!("net/{kind}/{name}"))
 }
@@ -93,14 +93,14 @@ pub struct NamespaceImage {
     /// Sysctls: path relative to `/proc/sys`, and value.
     pub settings: Vec<(String, String)>,
     /// The devices of a network namespace, except `lo`.
-    pub devices: Vec<NetworkDevice>,
+    pub(crate) devices: Vec<NetworkDevice>,
     /// The addresses, routes, neighbours, rules and nftables of a network namespace.
-    pub setup: Vec<NetlinkConfigImage>,
+    pub(crate) setup: Vec<NetlinkConfigImage>,
 }
 
 impl NamespaceImage {
     /// Returns the devices that connect the network namespace to the host.
-    pub fn plugged(&self) -> impl Iterator<Item = &NetworkDevice> {
+    pub(crate) fn plugged(&self) -> impl Iterator<Item = &NetworkDevice> {
         let leads = |one: &&NetworkDevice| one.flags.get() & (DEVICE_TUN | DEVICE_BRIDGE) == 0;
         self.devices.iter().filter(leads)
     }
@@ -173,7 +173,7 @@ pub struct UserNamespaceImage {
     /// `gid_map`.
     pub groups: Vec<IdRange>,
     /// Whether `setgroups` is denied.
-    pub no_groups: bool,
+    pub(crate) no_groups: bool,
 }
 
 impl UserNamespaceImage {

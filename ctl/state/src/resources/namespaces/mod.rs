@@ -10,9 +10,9 @@
 //! clones the restore helper with `CLONE_FILES`, so it shares the fdstore like all others. It reaps the temporary
 //! helpers.
 
-pub mod capture;
+pub(crate) mod capture;
 pub mod census;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;
 pub(crate) mod users;

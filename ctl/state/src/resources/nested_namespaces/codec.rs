@@ -21,13 +21,13 @@ const MAX_SUB_NAMESPACES: usize = 1 << 10;
 
 impl Tree {
     /// Returns the index of a process's space; `None` if it has the namespaces of the root process.
-    pub fn space_of(&self, image: &Image) -> Option<usize> {
+    pub(crate) fn space_of(&self, image: &Image) -> Option<usize> {
         let own = numbers(image);
         self.spaces.iter().position(|space| space.numbers == own)
     }
 
     /// Returns the path of an open file in the mount namespace of a process.
-    pub fn path_for<'a>(&'a self, image: &Image, of: &'a OpenFile) -> &'a [u8] {
+    pub(crate) fn path_for<'a>(&'a self, image: &Image, of: &'a OpenFile) -> &'a [u8] {
         let space = self
             .space_of(image)
             .and_then(|place| self.spaces.get(place));
@@ -99,7 +99,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 
 impl SubNamespaceImage {
     /// Returns the mounts as a tree of their own, whose "host" is the mount namespace of the root process.
-    pub fn as_tree(&self) -> Tree {
+    pub(crate) fn as_tree(&self) -> Tree {
         Tree {
             mounts: self.mounts.clone(),
             nodes: self.nodes.clone(),

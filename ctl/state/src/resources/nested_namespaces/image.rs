@@ -10,13 +10,13 @@ use crate::image::process::Image;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubNamespaceImage {
     /// The inode numbers of the mount and UTS namespaces, which identify the member processes.
-    pub numbers: (u32, u32),
+    pub(crate) numbers: (u32, u32),
     /// The mounts that differ from those of the root process; empty if none do.
     pub mounts: Vec<MountPoint>,
     /// The inodes in those mounts whose files migrate with the tree.
     pub nodes: Vec<Node>,
     /// The hostname and domain name, if they differ.
-    pub host_names: Option<UtsImage>,
+    pub(crate) host_names: Option<UtsImage>,
     /// Open files whose path here differs from that for the root process, by ascending file ID.
     pub paths: Vec<(u32, Vec<u8>)>,
 }
@@ -35,6 +35,6 @@ impl SubNamespaceImage {
 }
 
 /// Returns the inode numbers of the mount and UTS namespaces of a process.
-pub fn numbers(image: &Image) -> (u32, u32) {
+pub(crate) fn numbers(image: &Image) -> (u32, u32) {
     (image.namespaces.mnt.get(), image.namespaces.uts.get())
 }

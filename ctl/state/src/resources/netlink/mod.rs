@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Netlink sockets.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

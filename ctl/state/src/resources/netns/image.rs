@@ -5,7 +5,7 @@ use pmig_sys::rtnetlink::attributes;
 use std::cmp::Ordering;
 
 /// The rtnetlink messages that configure a network namespace: addresses, routes, neighbours, rules.
-pub const RTNETLINK_MESSAGES: [u16; 4] = [
+pub(crate) const RTNETLINK_MESSAGES: [u16; 4] = [
     libc::RTM_NEWADDR,
     libc::RTM_NEWROUTE,
     libc::RTM_NEWNEIGH,
@@ -21,7 +21,7 @@ pub(crate) const SETUP_OF_DEVICE: [u16; 3] =
 
 /// The messages that create an nftables ruleset, in order: tables, sets, objects, chains, elements, flowtables, rules.
 /// The upper byte is `NFNL_SUBSYS_NFTABLES`, the lower one `NFT_MSG_NEW*` (include/uapi/linux/netfilter/nf_tables.h).
-pub const NFTABLES_MESSAGES: [u16; 7] = [0xa00, 0xa09, 0xa12, 0xa03, 0xa0c, 0xa16, 0xa06];
+pub(crate) const NFTABLES_MESSAGES: [u16; 7] = [0xa00, 0xa09, 0xa12, 0xa03, 0xa0c, 0xa16, 0xa06];
 
 /// A netlink message that configures a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub struct NetlinkConfigImage {
     /// The payload after the netlink header.
     pub content: Vec<u8>,
     /// The remaining lifetime of an address or route.
-    pub lifetime: Lifetime,
+    pub(crate) lifetime: Lifetime,
 }
 
 impl NetlinkConfigImage {
@@ -56,16 +56,16 @@ impl NetlinkConfigImage {
 
 /// The remaining lifetime of an address or route, in seconds. It counts down, so all values compare equal.
 #[derive(Debug, Clone, Copy)]
-pub struct Lifetime {
+pub(crate) struct Lifetime {
     /// Preferred lifetime (`preferred_lft`).
-    pub preferred: u32,
+    pub(crate) preferred: u32,
     /// Valid lifetime (`valid_lft`).
-    pub valid: u32,
+    pub(crate) valid: u32,
 }
 
 impl Lifetime {
     /// An infinite lifetime.
-    pub const EVER: Self = Self {
+    pub(crate) const EVER: Self = Self {
         preferred: u32::MAX,
         valid: u32::MAX,
     };
@@ -92,7 +92,7 @@ impl Ord for Lifetime {
 }
 
 /// Returns a device name without its NUL padding.
-pub fn device_name(bytes: &[u8; 16]) -> &[u8] {
+pub(crate) fn device_name(bytes: &[u8; 16]) -> &[u8] {
     let name = bytes.split(|byte| *byte == 0).next();
     name.unwrap_or_default()
 }

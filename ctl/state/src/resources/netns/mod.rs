@@ -8,10 +8,10 @@
 //! run there, and the source deletes its own. So no address is in use twice, and peers hear from one host at a time.
 
 pub mod capture;
-pub mod codec;
-pub mod configuration;
+pub(crate) mod codec;
+pub(crate) mod configuration;
 pub mod devices;
 pub mod nftables;
 pub mod prepare;
-pub mod resource;
+pub(crate) mod resource;
 mod undo;

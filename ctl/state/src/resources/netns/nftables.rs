@@ -219,7 +219,7 @@ fn nat_entries() -> io::Result<Vec<Vec<u8>>> {
 }
 
 /// Returns the netlink port IDs of the sockets that own tables in the calling thread's network namespace.
-pub fn owners() -> io::Result<Vec<u32>> {
+pub(crate) fn owners() -> io::Result<Vec<u32>> {
     if !is_loaded("nf_tables") {
         return Ok(Vec::new());
     }

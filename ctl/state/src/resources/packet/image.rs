@@ -13,7 +13,7 @@ pub struct PacketSocketImage {
     /// Socket options that differ from the defaults.
     pub options: Vec<OptionValue>,
     /// Its `PACKET_ADD_MEMBERSHIP` entries, such as promiscuous mode or multicast addresses.
-    pub memberships: Vec<PacketMembership>,
+    pub(crate) memberships: Vec<PacketMembership>,
 }
 
 impl PacketSocketImage {

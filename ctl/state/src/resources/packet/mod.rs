@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Packet sockets.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
-pub mod sock_diag;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod sock_diag;

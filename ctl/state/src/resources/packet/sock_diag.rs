@@ -25,17 +25,17 @@ const FANOUT: u16 = 4;
 
 /// A `PACKET_ADD_MEMBERSHIP` entry of a packet socket (`struct packet_diag_mclist`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Membership {
+pub(crate) struct Membership {
     /// Interface index.
-    pub interface: u32,
+    pub(crate) interface: u32,
     /// How many times it was added.
-    pub count: u32,
+    pub(crate) count: u32,
     /// `PACKET_MR_*`
-    pub kind: u16,
+    pub(crate) kind: u16,
     /// Length of the address in bytes.
-    pub length: u16,
+    pub(crate) length: u16,
     /// The address, padded with zeros.
-    pub address: [u8; 32],
+    pub(crate) address: [u8; 32],
 }
 
 impl Membership {
@@ -56,17 +56,17 @@ impl Membership {
 
 /// The sock_diag state of a packet socket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PacketFacts {
+pub(crate) struct PacketFacts {
     /// Whether it has a memory-mapped RX or TX ring.
-    pub has_ring: bool,
+    pub(crate) has_ring: bool,
     /// ID of its fanout group, if any.
-    pub group: Option<u16>,
+    pub(crate) group: Option<u16>,
     /// Its multicast and promiscuous memberships.
-    pub memberships: Vec<Membership>,
+    pub(crate) memberships: Vec<Membership>,
 }
 
 /// Returns all packet sockets in the calling thread's network namespace, by inode number.
-pub fn all() -> io::Result<HashMap<u64, PacketFacts>> {
+pub(crate) fn all() -> io::Result<HashMap<u64, PacketFacts>> {
     // `struct packet_diag_req`: family, protocol, padding, inode, `pdiag_show`, cookie.
     let parts = [PACKET, 0, SHOW_FLAGS, 0, 0].map(u32::to_ne_bytes);
     let kernel = Rtnetlink::connect(NlFamily::SockOrInetDiag)?;

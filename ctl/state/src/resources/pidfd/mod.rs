@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! pidfds.
 
-pub mod capture;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod capture;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

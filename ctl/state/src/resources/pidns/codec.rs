@@ -18,13 +18,13 @@ use zerocopy::IntoBytes;
 
 impl Tree {
     /// Returns the PIDs of `number` in the nested PID namespaces, outermost first.
-    pub fn inner_numbers(&self, number: u32) -> &[InnerNumber] {
+    pub(crate) fn inner_numbers(&self, number: u32) -> &[InnerNumber] {
         self.inner_numbers.get(&number).map_or(&[], Vec::as_slice)
     }
 
     /// Translates `number` into the PID namespace of a task whose nested PIDs are `viewer`. Returns `None` if it is not
     /// visible there.
-    pub fn number_for(&self, viewer: &[InnerNumber], number: u32) -> Option<u32> {
+    pub(crate) fn number_for(&self, viewer: &[InnerNumber], number: u32) -> Option<u32> {
         let Some(own) = viewer.last().filter(|_| number != 0) else {
             return Some(number);
         };
@@ -34,12 +34,12 @@ impl Tree {
     }
 
     /// Returns the PID of the init of a nested PID namespace.
-    pub fn init_of(&self, namespace: u32) -> Option<u32> {
+    pub(crate) fn init_of(&self, namespace: u32) -> Option<u32> {
         self.inits().get(&namespace).copied()
     }
 
     /// Returns the PID of the init of each nested PID namespace, by namespace.
-    pub fn inits(&self) -> HashMap<u32, u32> {
+    pub(crate) fn inits(&self) -> HashMap<u32, u32> {
         let all = self.inner_numbers.iter();
         let inmost = all.filter_map(|(number, inner)| Some((*number, inner.last()?)));
         let inits = inmost.filter(|(_, one)| one.number.get() == 1);
@@ -49,7 +49,7 @@ impl Tree {
     }
 
     /// Returns whether process `pid` is the init of its PID namespace.
-    pub fn is_init(&self, pid: u32) -> bool {
+    pub(crate) fn is_init(&self, pid: u32) -> bool {
         let inmost = self.inner_numbers(pid).last();
         inmost.map_or(pid, |one| one.number.get()) == 1
     }

@@ -6,6 +6,6 @@
 //! by the PIDs of its own namespace. A process group from an outer namespace has no ID there, so it can only be
 //! inherited at fork.
 
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -2,7 +2,7 @@
 //! Pipes and FIFOs.
 
 pub mod capture;
-pub mod created_fifos;
-pub mod fifo;
-pub mod resource;
-pub mod restore;
+pub(crate) mod created_fifos;
+pub(crate) mod fifo;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -9,7 +9,7 @@
 //! since a ghost file would be sent during the downtime of each migration.
 
 mod cache;
-pub mod capture;
+pub(crate) mod capture;
 pub mod checkpoint;
 pub(crate) mod resource;
 pub mod restore;

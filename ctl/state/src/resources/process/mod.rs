@@ -9,6 +9,6 @@
 //! Zombie children are forked and exit again with the same status. A process that adopted orphans from a session and
 //! then left it repeats both steps in the fork plan ([`crate::vessels::plan`]).
 
-pub mod proc_settings;
-pub mod resource;
-pub mod validate;
+pub(crate) mod proc_settings;
+pub(crate) mod resource;
+pub(crate) mod validate;

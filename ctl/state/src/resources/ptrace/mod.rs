@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tracers and their tracees.
 
-pub mod resource;
-pub mod restore;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -7,5 +7,5 @@
 mod capture;
 mod check;
 mod image;
-pub mod resource;
+pub(crate) mod resource;
 mod restore;

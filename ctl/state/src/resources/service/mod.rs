@@ -2,5 +2,5 @@
 //! The records of the services that a tree runs as. systemd takes them over, see [`pmig_runtime`].
 
 pub mod activation;
-pub mod codec;
-pub mod resource;
+pub(crate) mod codec;
+pub(crate) mod resource;

@@ -7,7 +7,7 @@
 //! ctimes, which no program can set. A visitor may write to any mount later, so for it those that are not in use are probed too.
 
 mod probe;
-pub mod resource;
+pub(crate) mod resource;
 pub(crate) mod table;
 mod touch;
 pub(crate) mod visit;

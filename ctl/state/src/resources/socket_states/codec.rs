@@ -31,32 +31,32 @@ const PIECE: usize = 32 * 1024;
 
 impl Tree {
     /// Returns the absolute path of a bound unix socket's file.
-    pub fn unix_path<'a>(&'a self, end: &'a UnixSocketImage) -> &'a [u8] {
+    pub(crate) fn unix_path<'a>(&'a self, end: &'a UnixSocketImage) -> &'a [u8] {
         let place = self.socket_states.places.get(&end.id());
         place.map_or(&end.name, |place| &place.path)
     }
 
     /// Returns whether clients can reach a unix socket through its file.
-    pub fn is_reachable(&self, end: &UnixSocketImage) -> bool {
+    pub(crate) fn is_reachable(&self, end: &UnixSocketImage) -> bool {
         let place = self.socket_states.places.get(&end.id());
         let is_linked = !end.is_gone() || place.is_some_and(|place| place.is_linked);
         end.file.is_some() && end.has(property::OWN_NAME) && is_linked
     }
 
     /// Returns whether the destination creates a file at [`Self::unix_path`], even if only temporarily.
-    pub fn needs_place(&self, end: &UnixSocketImage) -> bool {
+    pub(crate) fn needs_place(&self, end: &UnixSocketImage) -> bool {
         let is_displaced = self.socket_states.places.contains_key(&end.id());
         end.file.is_some() && (!is_displaced || self.is_reachable(end))
     }
 
     /// Returns whether it is a terminated TCP connection, which needs neither its address nor its peer.
-    pub fn is_disconnected(&self, end: &InetSocketImage) -> bool {
+    pub(crate) fn is_disconnected(&self, end: &InetSocketImage) -> bool {
         let own = self.socket_states.shutdowns.get(&end.id());
         own.is_some_and(|own| own.peer_port.get() != 0)
     }
 
     /// Returns all open files in flight in unix sockets, in queue order.
-    pub fn in_flight(&self) -> Vec<InFlight> {
+    pub(crate) fn in_flight(&self) -> Vec<InFlight> {
         let mut counts: HashMap<u32, u32> = HashMap::new();
         let mut all = Vec::new();
         for waiting in &self.unix_messages {
@@ -76,7 +76,7 @@ impl Tree {
     }
 
     /// Encodes the requests with which the module closes or shuts down an IP socket and refills its receive queue.
-    pub fn shutdown_records(&self, end: &InetSocketImage) -> Vec<Vec<u8>> {
+    pub(crate) fn shutdown_records(&self, end: &InetSocketImage) -> Vec<Vec<u8>> {
         let Some(own) = self.socket_states.shutdowns.get(&end.id()) else {
             return Vec::new();
         };

@@ -14,14 +14,14 @@ pub struct SocketFileLocation {
     /// Its absolute path.
     pub path: Vec<u8>,
     /// See [`pmig_wire::unix::PLACE_LINKED`].
-    pub is_linked: bool,
+    pub(crate) is_linked: bool,
 }
 
 /// The source agent's file descriptor for an open file that the tree has only in flight.
 #[derive(Debug, Clone)]
 pub struct BorrowedInFlight {
     /// The agent's fd, and the ID of the open file.
-    pub descriptor: Descriptor,
+    pub(crate) descriptor: Descriptor,
     /// Keeps that fd open.
     pub fd: Arc<OwnedFd>,
 }
@@ -36,13 +36,13 @@ impl Eq for BorrowedInFlight {}
 
 /// An open file in a queued `SCM_RIGHTS` message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     /// Its file ID.
-    pub file: u32,
+    pub(crate) file: u32,
     /// The socket that holds the message, itself or in a pending connection.
-    pub carrier: u32,
+    pub(crate) carrier: u32,
     /// Its index among all files in flight in the carrier.
-    pub index: u32,
+    pub(crate) index: u32,
 }
 
 /// Additional socket state, by socket ID.
@@ -51,9 +51,9 @@ pub struct SocketStates {
     /// Files of unix sockets that are not at the bound name.
     pub places: BTreeMap<u32, SocketFileLocation>,
     /// The listener of each pending unix connection. IDs ascend in accept queue order.
-    pub pending: BTreeMap<u32, u32>,
+    pub(crate) pending: BTreeMap<u32, u32>,
     /// IP sockets that are closed or shut down.
-    pub shutdowns: BTreeMap<u32, InetShutdown>,
+    pub(crate) shutdowns: BTreeMap<u32, InetShutdown>,
     /// Only on the source; no record carries them.
     pub borrowed: Vec<BorrowedInFlight>,
 }

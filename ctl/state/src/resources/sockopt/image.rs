@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OptionValue {
     /// `SOL_SOCKET`, `IPPROTO_TCP` …
-    pub level: u32,
+    pub(crate) level: u32,
     /// `SO_REUSEADDR`, `TCP_NODELAY` …
     pub name: u32,
     /// The value as `getsockopt` returns it.
@@ -14,7 +14,7 @@ pub struct OptionValue {
 
 impl OptionValue {
     /// Returns whether it has this level and name.
-    pub fn is(&self, level: i32, name: i32) -> bool {
+    pub(crate) fn is(&self, level: i32, name: i32) -> bool {
         (self.level, self.name) == (level as u32, name as u32)
     }
 }

@@ -4,7 +4,7 @@
 //! They are not carried over: the process logs to the host that it runs on. A stream to journald first gets the header
 //! with the program's identifier, as when a service is started.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -45,7 +45,7 @@ const NOBODY: u32 = u32::MAX;
 
 impl Tree {
     /// Returns the segment that an open file refers to.
-    pub fn segment_of(&self, of: &OpenFile) -> Option<&SharedMemory> {
+    pub(crate) fn segment_of(&self, of: &OpenFile) -> Option<&SharedMemory> {
         let id = of.segment_id()?;
         let mut segments = self.sysv.segments.iter();
         segments.find(|one| one.ipc.id.get() == id)

@@ -9,7 +9,7 @@
 //! The source removes its objects once its copies of the processes are dead. An aborting destination removes those that
 //! it created, or the next agent does.
 
-pub mod capture;
-pub mod codec;
-pub mod resource;
-pub mod restore;
+pub(crate) mod capture;
+pub(crate) mod codec;
+pub(crate) mod resource;
+pub(crate) mod restore;

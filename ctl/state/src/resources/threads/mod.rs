@@ -9,11 +9,11 @@
 
 pub(crate) mod affinity;
 pub(crate) mod amx;
-pub mod capture;
-pub mod check;
-pub mod cpu_settings;
-pub mod credentials;
+pub(crate) mod capture;
+pub(crate) mod check;
+pub(crate) mod cpu_settings;
+pub(crate) mod credentials;
 mod keyrings;
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

@@ -49,7 +49,7 @@ const LEAST_MEMORY: u64 = 256 << 20;
 const LEAST_STACK: u64 = 1 << 20;
 
 /// Returns whether the processes could not execute the program, because it needs libraries that they cannot open.
-pub fn lacks_libraries(tree: &Tree) -> bool {
+pub(crate) fn lacks_libraries(tree: &Tree) -> bool {
     let has_root = |image: &Image| {
         let mut all = image.directories();
         all.any(|own| tree.file(own.root).is_some_and(|of| of.path != b"/"))
@@ -65,7 +65,7 @@ pub fn lacks_libraries(tree: &Tree) -> bool {
 }
 
 /// Fails unless this host has the program and the module that a relay needs.
-pub fn check_host() -> io::Result<()> {
+pub(crate) fn check_host() -> io::Result<()> {
     program::check().map_err(|error| io::Error::other(format!("pmig-relay: {error}")))?;
     let asked = |pipe: OwnedFd| Netlink.open()?.demand(pipe.as_fd());
     let asked = pmig_sys::setns::outside(|| asked(file::pipe()?.0).map_err(io::Error::other));
@@ -111,7 +111,7 @@ pub struct DeputyPlan {
     /// The host PID of the process.
     pub pid: u32,
     /// What the deputy is told.
-    pub setup: DeputySetup,
+    pub(crate) setup: DeputySetup,
     sources: Vec<Source>,
     /// Whether its controlling terminal moves with the process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

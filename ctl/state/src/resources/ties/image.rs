@@ -49,7 +49,7 @@ impl TiesImage {
     }
 
     /// Returns whether forwarders relay it, instead of a deputy and a proxy.
-    pub fn is_forwarded(&self) -> bool {
+    pub(crate) fn is_forwarded(&self) -> bool {
         self.job.pid == 0
     }
 

@@ -22,5 +22,5 @@ pub mod listeners;
 pub mod notes;
 mod onward;
 mod options;
-pub mod resource;
-pub mod restore;
+pub(crate) mod resource;
+pub(crate) mod restore;

@@ -25,7 +25,7 @@ pub static KINDS: [(&Obstacle, &str, bool); 7] = [
 ];
 
 /// Returns the note for a relayed file.
-pub fn obstacle_of(endpoint: &Endpoint) -> &'static Obstacle {
+pub(crate) fn obstacle_of(endpoint: &Endpoint) -> &'static Obstacle {
     match endpoint {
         Endpoint::Terminal { .. } => &source::TIE_TERMINAL,
         Endpoint::Pipe { .. } => &source::TIE_PIPE,
@@ -61,7 +61,7 @@ pub fn drop_after_homecoming(notes: &mut Vec<ObstacleReport>) {
 }
 
 /// Returns a note for each tie, and notes on what the ties may make the user expect wrongly.
-pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
+pub(crate) fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
     let uses = tree.uses();
     let name = |file: u32| {
         let holder = uses.descriptors(file).first()?;

@@ -5,5 +5,5 @@
 //! The time namespace keeps absolute times valid, so an expiry during the migration is counted once, on the
 //! destination.
 
-pub mod clock;
-pub mod restore;
+pub(crate) mod clock;
+pub(crate) mod restore;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pseudoterminals.
 
-pub mod resource;
-pub mod restore;
-pub mod validate;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod validate;

@@ -21,7 +21,7 @@ use std::collections::HashSet;
 
 impl Tree {
     /// Returns whether a TUN/TAP device called `name` migrates with the tree.
-    pub fn brings_device(&self, name: &[u8]) -> bool {
+    pub(crate) fn brings_device(&self, name: &[u8]) -> bool {
         let devices = self.tuns.iter().filter_map(|one| one.device.as_ref());
         devices
             .map(|one| image::netns::device_name(&one.name))

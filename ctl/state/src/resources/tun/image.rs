@@ -9,13 +9,13 @@ use pmig_wire::tun::Tun;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TunImage {
     /// The fixed part.
-    pub tun: Tun,
+    pub(crate) tun: Tun,
     /// The attached device; `None` before `TUNSETIFF`.
     pub device: Option<NetworkDevice>,
     /// The device's sysctls: path relative to `/proc/sys`, and value.
     pub settings: Vec<(String, String)>,
     /// Its addresses, routes and neighbours.
-    pub setup: Vec<NetlinkConfigImage>,
+    pub(crate) setup: Vec<NetlinkConfigImage>,
 }
 
 impl TunImage {

@@ -46,7 +46,7 @@ pub struct UnixQueuedMessage {
     /// The fixed part.
     pub message: UnixMessage,
     /// IDs of the open files attached as `SCM_RIGHTS`.
-    pub rights: Vec<u32>,
+    pub(crate) rights: Vec<u32>,
     /// The bytes.
     pub bytes: Vec<u8>,
 }

@@ -5,13 +5,13 @@
 //! connection is recreated by connecting its client, in the order of the accept queue. `SIOCUNIXFILE` gives the source
 //! the file of a bound socket.
 
-pub mod abstract_names;
-pub mod capture;
-pub mod codec;
+pub(crate) mod abstract_names;
+pub(crate) mod capture;
+pub(crate) mod codec;
 mod exchange;
 pub mod in_flight;
 mod options;
 pub(crate) mod queues;
-pub mod resource;
-pub mod restore;
-pub mod socket_paths;
+pub(crate) mod resource;
+pub(crate) mod restore;
+pub(crate) mod socket_paths;

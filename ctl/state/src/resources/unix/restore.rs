@@ -46,7 +46,7 @@ struct Builder<'a> {
 
 /// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected
 /// to other sockets.
-pub fn one_sided(tree: &Tree) -> Vec<u32> {
+pub(crate) fn one_sided(tree: &Tree) -> Vec<u32> {
     let is_one_sided = |end: &&UnixSocketImage| {
         end.socket.kind.get() == DATAGRAM
             && tree.unix_socket(end.peer()).is_some_and(|peer| {

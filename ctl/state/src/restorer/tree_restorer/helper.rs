@@ -177,7 +177,7 @@ impl TreeRestorer {
 
     /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
     /// another.
-    pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
+    pub(crate) fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
         let (prebuilt, needs) = (self.prebuilt.tids(), registry::needs(tree));
         if !layout::is_free(tree, &self.stub()) {
             return Err(outgrown("it has mapped memory at the address of the stub"));

@@ -6,10 +6,10 @@ mod init;
 pub mod loader;
 mod memory;
 mod prebuilt;
-pub mod precopied;
+pub(crate) mod precopied;
 mod recall;
 mod sharing;
-pub mod steps;
+pub(crate) mod steps;
 
 use crate::codec::encode;
 use crate::engine::fdstore::FdStore;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Computes the steps of the fork plan.
 
-pub mod model;
-pub mod process_groups;
+pub(crate) mod model;
+pub(crate) mod process_groups;
 
 use crate::vessels::fork_planner::model::sees;
 use crate::vessels::fork_planner::model::Node;

@@ -79,7 +79,7 @@ pub struct CleanPages {
     /// In ascending order.
     pub pages: Vec<Range<u64>>,
     /// Whether the destination has them in a staged address space.
-    pub is_staged: bool,
+    pub(crate) is_staged: bool,
     /// The scan that has found them.
     pub(crate) scanned: Scanned,
 }
@@ -118,7 +118,7 @@ fn fork_parent(pid: u32, others: &[u32]) -> Option<u32> {
 }
 
 /// Returns the pages of a frozen process that can be pre-copied if it migrates together with `others`.
-pub fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
     let found = scan(pid, mappings(pid)?, &pagemap::OWN)?;
     match fork_parent(pid, others).is_some() {
         true => exclusive(pid, &found),

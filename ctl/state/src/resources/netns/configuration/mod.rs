@@ -32,8 +32,8 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-pub use restore::complete;
-pub use restore::give;
+pub(crate) use restore::complete;
+pub(crate) use restore::give;
 
 /// How to dump one type of netlink object.
 struct Kind {
@@ -137,9 +137,9 @@ const QDISC: &str = "a qdisc";
 const USER_HZ: u32 = 100;
 /// The configuration of a network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NetnsConfig {
+pub(crate) struct NetnsConfig {
     /// Objects that can be restored.
-    pub images: Vec<NetlinkConfigImage>,
+    pub(crate) images: Vec<NetlinkConfigImage>,
     /// Objects that cannot be restored, each with the name of its kind.
     others: BTreeSet<(&'static str, Vec<u8>)>,
     /// Whether an address is still tentative.
@@ -256,7 +256,7 @@ fn name_of(object: &NetlinkConfigImage) -> String {
 }
 
 /// Dumps the configuration of the calling thread's network namespace.
-pub fn all() -> io::Result<NetnsConfig> {
+pub(crate) fn all() -> io::Result<NetnsConfig> {
     let (mut images, is_tentative) =
         dump_images(&[ADDRESSES, NEXTHOPS, ROUTES, NEIGHBOURS, RULES])?;
     let mut others = BTreeSet::new();
@@ -311,7 +311,7 @@ fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
 
 /// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
 /// except the routes that the kernel adds.
-pub fn of_device(index: u32) -> io::Result<Vec<NetlinkConfigImage>> {
+pub(crate) fn of_device(index: u32) -> io::Result<Vec<NetlinkConfigImage>> {
     Ok(on_device(
         &dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?.0,
         index,
@@ -330,7 +330,7 @@ pub(crate) fn on_device(all: &[NetlinkConfigImage], index: u32) -> Vec<NetlinkCo
 }
 
 /// Returns the addresses of the tun and tap devices that migrate with the processes.
-pub fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
+pub(crate) fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
     all.iter().flat_map(|one| addresses(&one.setup))
 }
 
@@ -358,7 +358,7 @@ pub(crate) fn gateways(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAdd
 }
 
 /// Returns whether this is a default route or covers half of the address space (prefix length at most 1).
-pub fn is_default_route(one: &NetlinkConfigImage) -> bool {
+pub(crate) fn is_default_route(one: &NetlinkConfigImage) -> bool {
     let length = one.content.get(1).copied().unwrap_or(0);
     one.message == ROUTES.message && length <= 1
 }

@@ -45,7 +45,7 @@ const NEXTHOP_ATTRIBUTES: [u16; 6] = [
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Applies the configuration of another device to the device `index`, and waits until it is in place.
-pub fn give(index: u32, all: &[NetlinkConfigImage]) -> io::Result<()> {
+pub(crate) fn give(index: u32, all: &[NetlinkConfigImage]) -> io::Result<()> {
     let wanted = renumbered(all, index);
     let wanted: Vec<&NetlinkConfigImage> = wanted.iter().collect();
     make_all(&wanted, || Ok((of_device(index)?, false)))
@@ -135,7 +135,7 @@ fn make(one: &NetlinkConfigImage, has_nexthops: bool, kernel: &Rtnetlink) -> io:
 
 /// Creates the missing objects in the calling thread's network namespace. The kernel adds some itself, and some depend
 /// on others.
-pub fn complete(wanted: &[NetlinkConfigImage]) -> io::Result<()> {
+pub(crate) fn complete(wanted: &[NetlinkConfigImage]) -> io::Result<()> {
     let (filters, wanted): (Vec<&NetlinkConfigImage>, Vec<&NetlinkConfigImage>) = wanted
         .iter()
         .partition(|one| NFTABLES_MESSAGES.contains(&one.message));

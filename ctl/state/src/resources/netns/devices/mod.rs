@@ -3,7 +3,7 @@
 
 mod restore;
 
-pub use restore::*;
+pub(crate) use restore::*;
 
 use crate::engine::cause::Cause;
 use libc::RTM_GETNSID;
@@ -121,7 +121,7 @@ pub struct Device {
 
 /// The properties of a device that programs in its network namespace can observe.
 #[derive(Debug, PartialEq, Eq)]
-pub struct DeviceProperties {
+pub(crate) struct DeviceProperties {
     index: u32,
     is_up: bool,
     name: Vec<u8>,
@@ -230,12 +230,12 @@ impl Device {
     }
 
     /// Returns whether this is `lo` and it is up.
-    pub fn is_loopback_up(&self) -> bool {
+    pub(crate) fn is_loopback_up(&self) -> bool {
         self.is_loopback() && self.is_up()
     }
 
     /// Describes a standalone device. Returns `None` if it is a bridge port or has a non-default qdisc.
-    pub fn as_own(&self) -> Option<NetworkDevice> {
+    pub(crate) fn as_own(&self) -> Option<NetworkDevice> {
         let defaults =
             procfs::read(procfs::path::sysctl("net/core/default_qdisc")).unwrap_or_default();
         let qdiscs = [defaults.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
@@ -274,7 +274,7 @@ impl Device {
     }
 
     /// Returns the properties that programs can observe.
-    pub fn looks(&self) -> DeviceProperties {
+    pub(crate) fn looks(&self) -> DeviceProperties {
         DeviceProperties {
             index: self.index,
             is_up: self.is_up(),
@@ -294,7 +294,7 @@ fn connect() -> io::Result<Rtnetlink> {
 }
 
 /// Returns all devices in the calling thread's network namespace.
-pub fn all() -> io::Result<Vec<Device>> {
+pub(crate) fn all() -> io::Result<Vec<Device>> {
     let replies = connect()?.send(libc::RTM_GETLINK, NlmF::DUMP, vec![0; HEADER])?;
     Ok(replies.iter().flat_map(|one| Device::parse(one)).collect())
 }
@@ -435,7 +435,7 @@ fn macvlan(device: &Device, below: Option<&Device>) -> Result<NetworkDevice, Cau
 }
 
 /// Returns the index of the device with this name.
-pub fn index_of(name: &[u8]) -> io::Result<Option<u32>> {
+pub(crate) fn index_of(name: &[u8]) -> io::Result<Option<u32>> {
     Ok(all()?
         .iter()
         .find(|one| one.name == name)
@@ -452,7 +452,7 @@ fn peer_of<'a>(one: &Device, here: &'a [Device], number: Option<u32>) -> Option<
 
 /// Returns the veth peer, in the calling thread's network namespace, of the device `index` among the devices `there` of
 /// `network`.
-pub fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<Device> {
+pub(crate) fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<Device> {
     let (here, number) = (all()?, nsid_of(network)?);
     let own = there.iter().find(|one| one.index == index);
     let end = own.and_then(|one| peer_of(one, &here, number));
@@ -480,7 +480,7 @@ fn switches(all: &[Device]) -> io::Result<Vec<u32>> {
 }
 
 /// Returns the index of the bridge with this name, if it is up and has default options.
-pub fn bridge(name: &[u8]) -> io::Result<Option<u32>> {
+pub(crate) fn bridge(name: &[u8]) -> io::Result<Option<u32>> {
     let all = all()?;
     let switches = switches(&all)?;
     Ok(all

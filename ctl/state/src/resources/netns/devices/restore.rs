@@ -62,7 +62,7 @@ fn link_up(index: u32) -> io::Result<()> {
 }
 
 /// Brings `lo` up in the calling thread's network namespace.
-pub fn loopback_up() -> io::Result<()> {
+pub(crate) fn loopback_up() -> io::Result<()> {
     link_up(LOOPBACK)
 }
 
@@ -85,7 +85,7 @@ fn request(one: &NetworkDevice) -> Vec<u8> {
 }
 
 /// Creates a bridge in the calling thread's network namespace.
-pub fn create_bridge(one: &NetworkDevice) -> io::Result<()> {
+pub(crate) fn create_bridge(one: &NetworkDevice) -> io::Result<()> {
     let info = attribute(libc::IFLA_INFO_KIND, b"bridge");
     let device = [request(one), attribute(libc::IFLA_LINKINFO, &info)].concat();
     new_link(device, NlmF::CREATE | NlmF::EXCL)
@@ -145,14 +145,14 @@ fn make_macvlan(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// Lets a `macvlan` in the calling thread's network namespace pass packets, in the mode `how`.
-pub fn activate_macvlan(index: u32, how: u16) -> io::Result<()> {
+pub(crate) fn activate_macvlan(index: u32, how: u16) -> io::Result<()> {
     let device = [header(index, 0, 0), mode(how.into())].concat();
     new_link(device, NlmF::empty())?;
     qdisc(libc::RTM_DELQDISC, index, NlmF::empty())
 }
 
 /// Creates a dummy interface in the network namespace `ends`, unless the name exists.
-pub fn create_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
+pub(crate) fn create_dummy(bytes: &[u8; 16], ends: BorrowedFd<'_>) -> io::Result<()> {
     setns::within(ends, || {
         if index_of(device_name(bytes))?.is_some() {
             return Ok(());
@@ -173,7 +173,7 @@ fn missing(name: &[u8]) -> io::Error {
 
 /// Creates a device in the calling thread's network namespace: a veth whose peer is in `ends` and not yet in a bridge,
 /// or a `macvlan` on a lower device in `ends`.
-pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
+pub(crate) fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     if one.flags.get() & DEVICE_MACVLAN != 0 {
         return make_macvlan(one, ends);
     }
@@ -208,7 +208,7 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// Moves the device with the name of `one` from the calling thread's network namespace to `to`. It loses its addresses.
-pub fn move_out(one: &NetworkDevice, to: BorrowedFd<'_>) -> io::Result<()> {
+pub(crate) fn move_out(one: &NetworkDevice, to: BorrowedFd<'_>) -> io::Result<()> {
     let to = attribute(libc::IFLA_NET_NS_FD, &to.as_raw_fd().to_ne_bytes());
     let moved = new_link(
         [header(0, 0, 0), name(&one.name), to].concat(),
@@ -223,7 +223,7 @@ pub fn move_out(one: &NetworkDevice, to: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// Moves it back from `from`, with the properties of `one`. Only such a move changes an interface index.
-pub fn move_in(one: &NetworkDevice, from: BorrowedFd<'_>) -> io::Result<()> {
+pub(crate) fn move_in(one: &NetworkDevice, from: BorrowedFd<'_>) -> io::Result<()> {
     let network = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
     let mut device = request(&NetworkDevice {
         index: 0.into(),
@@ -242,7 +242,7 @@ pub fn move_in(one: &NetworkDevice, from: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Creates a tun or tap device in the calling thread's network namespace. It has a carrier until the returned file is
 /// closed.
-pub fn create_tun(one: &NetworkDevice) -> io::Result<File> {
+pub(crate) fn create_tun(one: &NetworkDevice) -> io::Result<File> {
     let mut open = File::options();
     let file = open
         .read(true)
@@ -253,7 +253,7 @@ pub fn create_tun(one: &NetworkDevice) -> io::Result<File> {
 }
 
 /// Applies the MTU, queue length and MAC address of `one` to an existing device that is down. Returns its index.
-pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
+pub(crate) fn adjust(one: &NetworkDevice) -> io::Result<u32> {
     let name = device_name(&one.name);
     let index = index_of(name)?.ok_or_else(|| missing(name))?;
     let mut device = header(index, 0, 0);
@@ -268,7 +268,7 @@ pub fn adjust(one: &NetworkDevice) -> io::Result<u32> {
 }
 
 /// Brings the device `index` up in the calling thread's network namespace if `one` was up, and waits for `IFF_RUNNING`.
-pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
+pub(crate) fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
     if one.flags.get() & DEVICE_UP == 0 {
         return Ok(());
     }
@@ -285,19 +285,19 @@ pub fn start(one: &NetworkDevice, index: u32) -> io::Result<()> {
 }
 
 /// Attaches a device of this host to a bridge.
-pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
+pub(crate) fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
     let index = index_of(name)?.ok_or_else(|| missing(name))?;
     let bridge = bridge(to)?.ok_or_else(|| missing(to))?;
     bridges::set_master(index, bridge)
 }
 
 /// Deletes a device of this host, and with it its veth peer.
-pub fn remove(name: &[u8]) -> io::Result<()> {
+pub(crate) fn remove(name: &[u8]) -> io::Result<()> {
     index_of(name)?.map_or(Ok(()), remove_by_index)
 }
 
 /// Deletes the device `index` from the calling thread's network namespace.
-pub fn remove_by_index(index: u32) -> io::Result<()> {
+pub(crate) fn remove_by_index(index: u32) -> io::Result<()> {
     let result = connect()?.send(libc::RTM_DELLINK, NlmF::ACK, header(index, 0, 0));
     result.map(drop)
 }
