@@ -10,7 +10,7 @@ use std::io;
 use std::io::Write;
 use xxhash_rust::xxh64::xxh64;
 
-/// As docs/checkpoint-format.md gives them.
+/// As docs/dev/checkpoint-format.md gives them.
 const FILE_HEADER: usize = 44;
 const FRAME_HEADER: usize = 16;
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The guest cases of the merge tier. It has a budget (docs/testing.md), so a case that is added pushes another out.
+//! The guest cases of the merge tier. It has a budget (docs/dev/testing.md), so a case that is added pushes another out.
 
 use anyhow::ensure;
 use anyhow::Result;

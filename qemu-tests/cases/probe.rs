@@ -16,7 +16,7 @@ use crate::cases::workload::migrate;
 use crate::cases::workload::Workload;
 
 /// The page that says what may differ.
-const PAGE: &str = include_str!("../../docs/state-coverage.md");
+const PAGE: &str = include_str!("../../docs/dev/state-coverage.md");
 
 /// The heading of the list there.
 const HEADING: &str = "## What a moved process can notice";

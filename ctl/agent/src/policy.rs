@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Enforces each peer's [`PeerPolicy`] on incoming migrations.
+//!
+//! A peer that lies can send about three times `max-memory`: by pre-copy, during the freeze, and in files. Page tables do not count
+//! towards it, and only a cgroup limits what a process allocates later.
 
 use crate::config::PeerPolicy;
 use crate::siblings;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Checkpoint files: the pages of memory and files, and an opaque description. `docs/checkpoint-format.md` specifies them.
+//! Checkpoint files: the pages of memory and files, and an opaque description. `docs/dev/checkpoint-format.md` specifies them.
 //!
 //! A series gets a full checkpoint when its increments together are as large as the last one. An encrypted series also
 //! needs one after each restore or restart of the agent.

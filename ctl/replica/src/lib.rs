@@ -66,6 +66,8 @@
 //! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.
 //! - Inode numbers, ctimes, project IDs, shared extents and unwritten preallocation are not replicated. An atime travels only
 //!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.
+//! - An empty directory or a special file that another process adds to a replica during the freeze stays, as if it were added
+//!   just afterwards.
 #![forbid(unsafe_code)]
 
 // Each paragraph is a floor, which imports only from those before it.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Obstacles: the single table of reasons to refuse a migration, and of notes about one.
 //!
-//! Messages, exit reasons, `docs/state-coverage.md` and the tests all derive from [`all`]. A code never changes its
+//! Messages, exit reasons, `docs/dev/state-coverage.md` and the tests all derive from [`all`]. A code never changes its
 //! meaning, and a retired code is not reused.
 
 use core::fmt;

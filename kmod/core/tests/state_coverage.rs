@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! `docs/state-coverage.md` matches the tables. `UPDATE=1 cargo test -p pmig-core` regenerates it.
+//! `docs/dev/state-coverage.md` and `docs/obstacles.md` match the tables. `UPDATE=1 cargo test -p pmig-core` regenerates them.
 
 use pmig_core::feature;
 use pmig_core::feature::Feature;
@@ -10,6 +10,7 @@ use pmig_core::obstacle::source;
 use pmig_core::obstacle::surroundings;
 use pmig_core::obstacle::unit;
 use pmig_core::obstacle::Obstacle;
+use pmig_core::obstacle::Severity;
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -25,8 +26,17 @@ pmig looks for what it cannot migrate while the process runs, and lists all of i
 after a refusal there, the process resumes.
 `pmigctl explain PID` prints that list and changes nothing; the same check precedes every migration. Each entry is an
 *obstacle*: a *refusal* stops the migration, a *note* does not, and a *risk* is a refusal that
-[`--accept`](migrate.md#accepting-a-risk) overrides. The codes are stable, so scripts may rely on them.
+[`--accept`](../migrate.md#accepting-a-risk) overrides. The codes are stable, so scripts may rely on them.
 
+";
+
+const INTRODUCTION_FOR_USERS: &str = "\
+<!-- kmod/core/tests/state_coverage.rs generates this page. -->
+# Obstacles
+
+These are the codes that `pmigctl` prints in brackets. They are stable, so scripts may rely on them. A *refusal* stops the
+migration, and is printed with its remedy. A *risk* is a refusal that [`--accept`](migrate.md#accepting-a-risk) overrides. A *note*
+tells you what happens.
 ";
 
 /// State that was investigated and is refused, with the reasons.
@@ -57,7 +67,7 @@ const REASONS: &str = "\
 | a thread of a 64-bit program that runs 32-bit code, as under Wine | not implemented: it has the 32-bit register set (`task_user_regset_view()`, `arch/x86/kernel/ptrace.c`), and its system calls restart differently. The program can be migrated while none of its threads runs such code |
 | the `sched_ext` class | a BPF scheduler of the host runs such threads (`kernel/sched/ext.c`), and another host may not have it |
 | a traced thread-group leader that has exited while other threads run | its tracer would be notified of the exit a second time when the restored leader exits (`exit_notify()`, `kernel/exit.c`) |
-| TCP connections whose address stays on the source, without a deputy | they are [relayed](home-node.md) by one, and refused with `--home=never` and over ssh |
+| TCP connections whose address stays on the source, without a deputy | they are [relayed](../home-node.md) by one, and refused with `--home=never` and over ssh |
 | packet sockets with a memory-mapped ring, as in `tcpdump` | not implemented: the ring holds one host's traffic (`packet_set_ring()`, `net/packet/af_packet.c`) |
 | TUN and TAP devices with virtio headers (`IFF_VNET_HDR`) | no interface reports which offloads the program has enabled (`set_offload()`, `drivers/net/tun.c`) |
 | netlink sockets that F12 does not list, such as the audit daemon's, or `NETLINK_GENERIC` outside a container | their kernel side keeps state for each port ID, such as an `nfnetlink_queue` binding, and does not expose it (`net/netfilter/nfnetlink_queue.c`, `net/netlink/genetlink.c`) |
@@ -208,15 +218,38 @@ fn the_page_says_what_the_tables_say() {
         surroundings::TABLE,
     );
     obstacles(&mut page, "Obstacles to a recall", data::TABLE);
-    let page = format!("{}\n", page.trim_end());
+    assert_is_current("dev/state-coverage.md", &format!("{}\n", page.trim_end()));
+}
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/state-coverage.md");
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).expect("writable");
+#[test]
+fn the_page_for_users_has_every_code() {
+    let mut page = INTRODUCTION_FOR_USERS.to_owned();
+    for (title, severity) in [
+        ("Risks", Severity::Risk),
+        ("Refusals", Severity::Refusal),
+        ("Notes", Severity::Note),
+    ] {
+        writeln!(page, "\n## {title}\n\n| code | message |\n|---|---|").expect("a string");
+        let mut obstacles = Vec::from_iter(pmig_core::obstacle::all());
+        obstacles.retain(|obstacle| obstacle.severity == severity);
+        obstacles.sort_by_key(|obstacle| obstacle.code);
+        for obstacle in obstacles {
+            let message = escape(&obstacle.message(&"…").to_string());
+            writeln!(page, "| `{}` | {message} |", obstacle.code).expect("a string");
+        }
     }
-    let kept = fs::read_to_string(&path).expect("docs/state-coverage.md");
+    assert_is_current("obstacles.md", &page);
+}
+
+/// Compares the file `name` in `docs` with `page`, or writes it if `UPDATE` is set.
+fn assert_is_current(name: &str, page: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/{name}"));
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(&path, page).expect("writable");
+    }
+    let kept = fs::read_to_string(&path).expect(name);
     for (line, (now, kept)) in page.lines().zip(kept.lines()).enumerate() {
-        assert_eq!(now, kept, "line {} of docs/state-coverage.md", line + 1);
+        assert_eq!(now, kept, "line {} of docs/{name}", line + 1);
     }
     assert_eq!(page.lines().count(), kept.lines().count());
 }

@@ -3,6 +3,9 @@
 //!
 //! A [worker](super::workers) carries out each request that touches a network file system or FUSE, or that crosses a mount
 //! point. Those of one file system stay in order.
+//!
+//! While an append to a file that is open with `O_RDWR` waits in a lane, no lock of the job is released, since any may guard it. A mount
+//! that hangs within seconds of covering a directory in use, or a direct automount that is pending there, still blocks the server.
 
 use crate::credentials::Credentials;
 use crate::paths::Inode;

@@ -3,6 +3,9 @@
 //!
 //! The file and the directories of its path are in a [`LeaseSet`] before the open is checked. A change to any of them recalls
 //! all leases, and its system call waits until the client has returned them or their term has ended.
+//!
+//! Until that call returns, a client may still open the old file. Each client with a lease can add such a wait, also to another
+//! client's changes. A new mount over a leased path may go unnoticed for a term. A job that is on several hosts gets no leases.
 
 use crate::credentials;
 use crate::paths;

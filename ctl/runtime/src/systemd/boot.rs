@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Whether a unit starts at boot. `systemctl is-enabled` does not tell for one that a generator, an init script or another unit pulls in.
+//!
+//! If the destination would not start such a unit, it gets a link in `multi-user.target.wants` until it leaves.
 
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;

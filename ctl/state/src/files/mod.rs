@@ -2,7 +2,7 @@
 //! `--copy-files`: copies the files that the destination lacks, as block deltas.
 //!
 //! Most blocks are sent before the freeze. The processes are restored with the staged files open, and these get their
-//! final names at the thaw. `docs/protocol.md` describes the exchange.
+//! final names at the thaw. `docs/dev/protocol.md` describes the exchange.
 
 pub mod blocks;
 pub(crate) mod build_ids;

@@ -6,7 +6,7 @@
 //! between two guests, where the two take turns (A B B A), because the speed of emulated guests drifts; only the ratio within such a pair
 //! counts. At last for the clients of real servers.
 //!
-//! docs/performance.md has the method of its own figures. The others have these setups:
+//! docs/dev/performance.md has the method of its own figures. The others have these setups:
 //!
 //! - One guest, and the plots of downtime: the guest is both hosts, and has one CPU on which each instruction takes 4 ns. A
 //!   further process is a sixteenth of the difference between 17 processes and one.

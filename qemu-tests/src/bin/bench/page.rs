@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn the_page_has_the_recorded_figures() -> Result<()> {
-        let recorded = include_str!("../../../../docs/performance/results.json");
+        let recorded = include_str!("../../../../docs/dev/performance/results.json");
         let table = headlines(&serde_json::from_str(recorded)?)?;
-        let page = include_str!("../../../../docs/performance.md");
+        let page = include_str!("../../../../docs/dev/performance.md");
         assert!(page.contains(&table), "{table}");
         Ok(())
     }

@@ -12,6 +12,10 @@
 //!
 //! To a later migration a forwarder is a peer like any other. So a connection passes through each host that it has seen,
 //! while new clients go straight to the present one.
+//!
+//! New clients are refused while the old host's agent is down, for a moment after systemd has removed a socket's directory, and on a
+//! published port while the engine removes or creates the container. When a service with a socket unit comes back, its ports are closed
+//! until systemd has started that unit. New clients then wait for the end of the migration, and are reset if it fails.
 
 mod datagrams;
 mod forwarder;

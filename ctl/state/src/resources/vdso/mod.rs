@@ -12,6 +12,8 @@
 //!
 //! A retired vDSO migrates like any mapped memfd. On a host with that code the real one takes its place again, unless a
 //! call is pending in it, so that moves back and forth add no mappings.
+//!
+//! A backtrace from inside a redirected call ends there.
 
 pub mod capture;
 pub(crate) mod resource;
