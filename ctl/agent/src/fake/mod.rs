@@ -317,7 +317,7 @@ impl Machine for FakeMachine {
             copies: None,
             is_odd: false,
             user: String::new(),
-ports: Vec::new(),
+            ports: Vec::new(),
         })
     }
 

@@ -65,7 +65,7 @@ impl TreeRestorer {
         mm::restore::hold_huge_pages(self.node(index)?)
     }
 
-    /// Like [`Self::supply`]. Transparent huge pages stay disabled until `register` returns: before the mappings are
+    /// Has `register` set up post-copy for a process. Transparent huge pages stay disabled until `register` returns: before the mappings are
     /// registered, khugepaged would fill the missing pages with zeros.
     pub fn supply_to<T>(
         &self,
