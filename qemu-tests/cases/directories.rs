@@ -174,7 +174,7 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     is_named(&text, "file-kind-differs")?;
     let command = format!("migrate --copy-files {pid} node2");
     told(&agents, &command, exit::NOT_MOVABLE, "file-kept")?;
-    let options = "--copy-files --accept file-kept";
+    let options = "--copy-files --accept file-kept --accept copy-incomplete";
     let report = copy(cluster, &agents, &workload, (0, 1), options);
     in_job(node1, "umount mount")?;
     drop(writer);

@@ -135,6 +135,7 @@ impl Candidate<'_> {
     /// Returns whether it is worth a longer pause. An empty file of another name is mostly a lock file.
     fn is_searched_in_freeze(&self, pid: u32) -> bool {
         self.is_at_risk()
+            || self.of.has(open::WRITE) && is_named_like_database(self.of)
             || (self.of.file.size.get() != 0 || is_named_like_database(self.of))
                 && !lock(&SEARCHED_IN_VAIN).contains(&(pid, id_of(self.of)))
     }

@@ -8,6 +8,7 @@
 
 use crate::error;
 use crate::error::CaptureError;
+use crate::files::blocks;
 use crate::files::credentials::assume_user;
 use crate::files::held;
 use crate::files::held::HeldFile;
@@ -38,6 +39,7 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
@@ -49,6 +51,8 @@ pub(super) const MTIME: &str = "mtime";
 const MAX_BYTES: u64 = 1 << 30;
 /// How much is read in a freeze. If that is too little, the migration begins anew.
 const MAX_FROZEN_BYTES: u64 = 16 << 20;
+/// How much is hashed or skipped at once.
+const BLOCK: u64 = 1 << 16;
 const MAX_KNOWN: usize = 1 << 18;
 /// Two writes within this time may get the same ctime.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
@@ -106,18 +110,37 @@ pub(super) fn of(status: &Status, open: impl Fn() -> io::Result<File>) -> io::Re
         .unwrap_or_default()
         .saturating_sub(changed);
     thread::sleep(CLOCK_TICK.saturating_sub(age));
-    let (file, mut hasher) = (open()?, blake3::Hasher::new());
-    hasher.update_reader(io::Read::take(&file, status.size))?;
+    let file = open()?;
+    let digest = hash(&file, status.size)?;
     if Stamp::from(&file::status_of(file.as_fd())?) != Stamp::from(status) {
         return Err(io::Error::other("it has changed while it was read"));
     }
-    let (digest, version) = (*hasher.finalize().as_bytes(), version(status, open)?);
+    let version = version(status, open)?;
     let mut all = lock(&KNOWN);
     if all.len() >= MAX_KNOWN {
         all.clear();
     }
     all.insert((status.device, status.inode), (version, digest));
     Ok(digest)
+}
+
+/// Hashes the blocks that are not all zeros, each with its offset. So holes are not read, and need not be alike.
+fn hash(file: &File, size: u64) -> io::Result<Digest> {
+    static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+    let mut hasher = blake3::Hasher::new();
+    let (mut buffer, mut next) = (vec![0; BLOCK.min(size) as usize], 0);
+    for part in blocks::parts(file, size)? {
+        let first = (part.start - part.start % BLOCK).max(next);
+        for start in (first..part.end).step_by(BLOCK as usize) {
+            next = start + BLOCK;
+            let block = &mut buffer[..(size.min(next) - start) as usize];
+            file.read_exact_at(block, start)?;
+            if *block != ZEROS[..block.len()] {
+                hasher.update(&start.to_le_bytes()).update(block);
+            }
+        }
+    }
+    Ok(hasher.finalize().into())
 }
 
 /// Returns the files that nothing else compares, the smallest first.

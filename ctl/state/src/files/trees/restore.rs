@@ -159,15 +159,20 @@ impl<'a> TreePlan<'a> {
         });
         let theirs = self.differing.iter().filter(|(_, is_stale)| !is_stale);
         let theirs: HashSet<&[u8]> = theirs.map(|(one, _)| one.path.as_slice()).collect();
-        let mut conflicts = BTreeSet::new();
+        let (mut conflicts, mut seen) = (BTreeSet::new(), HashSet::new());
+        fate.elsewhere.reverse();
         fate.elsewhere.retain(|one| {
             if one.size == REMNANT_CONFLICT || self.is_kept(&one.path) {
                 conflicts.insert(one.path.clone());
                 return false;
             }
             let is_directory = one.size == REMNANT_DIRECTORY;
-            !is_directory || !(theirs.contains(one.path.as_slice()) || is_here(one))
+            // The last record of a copied directory is the source's, even if this host's has the same inode number.
+            let is_sources =
+                is_directory && copied.has_node(&one.path) && seen.insert(one.path.clone());
+            !is_directory || !(theirs.contains(one.path.as_slice()) || !is_sources && is_here(one))
         });
+        fate.elsewhere.reverse();
         let marker = |path: &Vec<u8>| StaleCopy::marker(path, REMNANT_CONFLICT);
         fate.elsewhere.extend(conflicts.iter().map(marker));
         fate

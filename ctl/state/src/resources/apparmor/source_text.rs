@@ -63,7 +63,8 @@ fn digest(directory: &Path, name: &str) -> io::Result<[u8; 32]> {
     };
     let mut pending = Vec::new();
     for path in files(directory)? {
-        if lines(&path)?.iter().any(declares) {
+        let is_named = memchr::memmem::find(&fs::read(&path)?, name.as_bytes()).is_some();
+        if is_named && lines(&path)?.iter().any(declares) {
             pending.push(path);
         }
     }

@@ -60,7 +60,7 @@ pub(crate) struct Fingerprint {
     pub(crate) ctime: (i64, u32),
     /// Whether the file is on a network file system.
     pub(crate) is_shared: bool,
-    /// Its BLAKE3 digest, if it has been read.
+    /// The digest of its contents, if it has been read.
     pub(crate) digest: Option<[u8; 32]>,
 }
 

@@ -255,6 +255,27 @@ fn a_file_that_was_not_read_is_trusted_only_as_the_same_inode() -> TestResult {
 }
 
 #[test]
+fn a_hole_equals_written_zeros() -> TestResult {
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let (path, mut tree) = (
+        directory.path().join("input"),
+        testing::image(std::process::id()),
+    );
+    unpack(&path, "head", 300_000)?;
+    let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
+    digests::describe(&mut tree, Running)?;
+    for (tail, expected) in [("\0", ""), ("x", "file-differs")] {
+        unpack(
+            &path,
+            &format!("head{}{tail}", "\0".repeat(200_000)),
+            300_000,
+        )?;
+        assert_eq!(refusals(&tree, Running, None).concat(), expected);
+    }
+    Ok(())
+}
+
+#[test]
 fn no_digest_stands_for_a_written_file_on_tmpfs() -> TestResult {
     let directory = tempfile::tempdir_in("/dev/shm")?;
     let (path, mut tree) = (
