@@ -46,7 +46,14 @@ fn filter_of(name: &str) -> Vec<String> {
     match name.split_once('/') {
         None => vec![format!("--unit={name}")],
         Some((manager, name)) => match manager.strip_prefix("user@") {
-            Some(uid) => vec![format!("_UID={uid}"), format!("_SYSTEMD_USER_UNIT={name}")],
+            // Its output, or what its manager says about it.
+            Some(uid) => vec![
+                format!("_UID={uid}"),
+                format!("_SYSTEMD_USER_UNIT={name}"),
+                "+".to_owned(),
+                format!("_UID={uid}"),
+                format!("USER_UNIT={name}"),
+            ],
             // The log driver `journald` of podman and Docker sets it.
             None => vec![format!("CONTAINER_NAME={name}")],
         },
@@ -119,7 +126,10 @@ mod tests {
     fn each_kind_of_workload_has_its_filter() {
         for (name, filter) in [
             ("db.service", "--unit=db.service"),
-            ("user@7/db.service", "_UID=7 _SYSTEMD_USER_UNIT=db.service"),
+            (
+                "user@7/db.service",
+                "_UID=7 _SYSTEMD_USER_UNIT=db.service + _UID=7 USER_UNIT=db.service",
+            ),
             ("container:podman/db", "CONTAINER_NAME=db"),
         ] {
             assert_eq!(filter_of(name).join(" "), filter);

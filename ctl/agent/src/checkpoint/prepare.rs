@@ -198,7 +198,8 @@ pub(super) fn prepare(
     let here = agent.machine.saved_facts()?;
     let mut found = compare::compare(&saved.summary.host, &here);
     found.retain(|one| !EXPECTED.contains(&one.obstacle));
-    let rewinds = plan_files(restore, saved, was_restored, &mut found)?;
+    let is_same_host = saved.summary.host.hostname == here.hostname;
+    let rewinds = plan_files(restore, saved, is_same_host, was_restored, &mut found)?;
     let memory_bytes = saved
         .tree
         .processes
@@ -260,6 +261,7 @@ pub(super) fn prepare(
 fn plan_files(
     restore: &Restore<'_>,
     saved: &mut Saved,
+    is_same_host: bool,
     was_restored: bool,
     found: &mut Vec<Found>,
 ) -> Result<Vec<Rewind>, Failure> {
@@ -287,14 +289,14 @@ fn plan_files(
             .map_err(failure(FailureCode::SystemError))?,
     };
     let frozen_at = Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
-    found.extend(binds::for_restore(
-        tree,
-        frozen_at,
-        policy.has_run_on,
-        policy.overwrites,
-    ));
     let since = UNIX_EPOCH + frozen_at;
     let planned = act(restore.user, || {
+        found.extend(binds::for_restore(
+            tree,
+            is_same_host.then_some(frozen_at),
+            policy.has_run_on,
+            policy.overwrites,
+        ));
         found.extend(saved_binds::mixtures(tree)?);
         if summary.with_data {
             found.extend(data::mixtures(tree, policy.overwrites));

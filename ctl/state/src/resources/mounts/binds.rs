@@ -307,10 +307,11 @@ fn has_changed(path: &[u8], since: Duration) -> io::Result<bool> {
 }
 
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
-/// Returns a risk for each mount that has changed since it was `frozen_at` a time since the epoch.
+/// Returns a risk for each mount that has changed since it was `frozen_at` a time since the epoch. That is `None` on another
+/// host, whose ctimes prove nothing.
 pub fn for_restore(
     tree: &mut Tree,
-    frozen_at: Duration,
+    frozen_at: Option<Duration>,
     has_run_on: bool,
     insists: bool,
 ) -> Vec<Found> {
@@ -318,9 +319,11 @@ pub fn for_restore(
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
     let is_data = |mount: &&MountPoint| is_writable(mount) && !is_system(mount, false);
-    let judge = |mount: &MountPoint| match has_changed(&mount.from, frozen_at) {
-        Ok(has_changed) => has_changed.then(|| risk(mount, "it has changed since the checkpoint")),
-        Err(error) => Some(risk(mount, &error.to_string())),
+    let judge = |mount: &MountPoint| match frozen_at.map(|time| has_changed(&mount.from, time)) {
+        None => Some(risk(mount, "the checkpoint is of another host")),
+        Some(Ok(true)) => Some(risk(mount, "it has changed since the checkpoint")),
+        Some(Ok(false)) => None,
+        Some(Err(error)) => Some(risk(mount, &error.to_string())),
     };
     let risks = of_user(tree)
         .filter(|_| has_run_on && !insists)
@@ -548,7 +551,11 @@ mod tests {
         fs::write(point.path().join("file"), "old")?;
         let later =
             std::time::UNIX_EPOCH.elapsed().map_err(io::Error::other)? + Duration::from_secs(1);
-        for (frozen_at, expected) in [(later, ""), (Duration::ZERO, "mount-unverified")] {
+        for (frozen_at, expected) in [
+            (Some(later), ""),
+            (Some(Duration::ZERO), "mount-unverified"),
+            (None, "mount-unverified"),
+        ] {
             let mut tree = container(&point.path().to_string_lossy(), point.path());
             let risks = for_restore(&mut tree, frozen_at, true, false);
             assert_eq!(codes(risks).concat(), expected);
@@ -574,7 +581,7 @@ mod tests {
             fs::write(&file, "old")?;
             assert!(record(&mut tree, stops).is_empty());
             now.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text))?;
-            let risks = for_restore(&mut tree, Duration::ZERO, !stops, insists);
+            let risks = for_restore(&mut tree, None, !stops, insists);
             assert_eq!(codes(risks.into_iter().chain(differing(&tree))), expected);
         }
         Ok(())
