@@ -74,7 +74,7 @@ impl References {
             || !software::is_packaged(catalog, service)
             || declarations.any(|entry| entry.runs_applications && entry.covers(service.unit));
         Ok(Self {
-            peers: Wanted::of_service(&texts, has_own_code),
+            peers: Wanted::of_service(service.unit, &texts, has_own_code),
             checksum: texts.checksum(),
             accounts: accounts::of(host, service, &texts)?,
             software: software::of(host, catalog, service, &findings.family, &texts)?,

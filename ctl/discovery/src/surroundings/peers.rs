@@ -20,6 +20,7 @@ use pmig_host::surroundings::Endpoint;
 use pmig_host::surroundings::Peer;
 use pmig_host::surroundings::Server;
 use pmig_host::surroundings::Usage;
+use pmig_host::unit_name;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::service;
 use pmig_sys::gone::UnlessGone;
@@ -50,6 +51,8 @@ pub(super) struct Wanted {
     paths: BTreeSet<PathBuf>,
     /// Whether it runs code that no package has.
     has_own_code: bool,
+    /// The UID of the manager of a user's service.
+    user: Option<u32>,
     /// The files of the host that a container sees.
     mounted: Option<Vec<PathBuf>>,
 }
@@ -67,10 +70,11 @@ impl Wanted {
         }
     }
 
-    pub(super) fn of_service(texts: &Texts, has_own_code: bool) -> Self {
+    pub(super) fn of_service(unit: &str, texts: &Texts, has_own_code: bool) -> Self {
         let mut wanted = Self {
             paths: texts.paths.clone(),
             has_own_code,
+            user: unit_name::split(unit).0,
             ..Self::default()
         };
         let is_static = |path: &PathBuf| path.starts_with("/usr") || path.starts_with("/etc");
@@ -132,11 +136,13 @@ fn listener(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitant
         holder.comm.starts_with("pmig"),
         ENGINE_PROCESSES.contains(&holder.comm.as_str()),
     );
+    let of_user = unit_name::user_service(&holder.cgroup).map(|(name, _)| name);
+    let own_name = unit.or(of_user.as_deref()).filter(|_| !is_engine);
     let mut residents = inhabitants.residents.iter();
-    let known = match unit {
+    let known = match own_name {
         _ if is_agent => inhabitants.absent.iter().find(has_it),
-        Some(unit) if !is_engine => residents.find(|workload| workload.name == unit),
-        _ => residents.find(has_it),
+        Some(unit) => residents.find(|workload| workload.name == unit),
+        None => residents.find(has_it),
     };
     let is_hosts = match endpoint {
         // It also has the sockets of servers that are yet to be activated.
@@ -147,7 +153,7 @@ fn listener(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitant
     };
     let name = match known {
         Some(workload) => &workload.name,
-        None => unit.filter(|_| !is_engine).unwrap_or(&holder.comm),
+        None => own_name.unwrap_or(&holder.comm),
     };
     let is_forwarded = is_agent && known.is_some();
     Listener {
@@ -240,8 +246,13 @@ impl Client<'_> {
             },
         ) in &all
         {
+            // A user's services count for each other. Their sockets in the runtime directory are those of the session.
+            let is_sibling = self.wanted.user.is_some()
+                && unit_name::split(&server.name).0 == self.wanted.user
+                && !matches!(endpoint, Endpoint::Unix(path) if path.is_relative() || path.starts_with("/run/user"));
             // Programs expect a mail relay, although any will do. They find the resolver in the host's configuration.
-            let is_of_host = !is_workload || relays.contains(&server.name.as_str());
+            let is_of_host =
+                !(*is_workload || is_sibling) || relays.contains(&server.name.as_str());
             if known.contains(endpoint) || (is_of_host && *endpoint != SMTP) {
                 continue;
             }

@@ -7,9 +7,11 @@ use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use crate::plan::Plan;
 use nix::unistd::geteuid;
+use pmig_core::obstacle::surroundings::LOCAL_CLIENTS;
 use pmig_discovery::surroundings;
 use pmig_discovery::Discovery;
 use pmig_discovery::Overrides;
+use pmig_host::found::Found;
 use pmig_host::view::on_host;
 use pmig_host::workload::Workload;
 use pmig_proto::system_error;
@@ -195,6 +197,11 @@ impl HostMachine {
                     )
                 })
                 .map_err(system_error("its surroundings"))?;
+            // The agent has no key with which it could log in there later.
+            if plan.request.is_by_ssh() && !discovery.workload.maildrops.is_empty() {
+                let object = "the command sendmail, whose mail is passed on only within a cluster, and not over ssh";
+                discovery.found.push(Found::new(&LOCAL_CLIENTS, object));
+            }
         }
         Ok(Some(discovery))
     }
