@@ -26,8 +26,10 @@ pub fn try_settled(target: &Target) -> io::Result<Target> {
     let found = match target {
         // An error comes again when the roots are looked up.
         Target::Container(name) => find_init(name).ok().flatten(),
+        // Only root can ask the managers, and only root moves a service that is a container.
         Target::Unit(name)
             if name.ends_with(".service")
+                && geteuid().is_root()
                 && service::is_managed()
                 && Manager::of(name).is_running() =>
         {
