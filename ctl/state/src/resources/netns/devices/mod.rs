@@ -319,7 +319,7 @@ fn padded<const SIZE: usize>(bytes: &[u8]) -> io::Result<[u8; SIZE]> {
     Ok(all)
 }
 
-/// Returns the image of a device, or why it cannot migrate.
+/// Returns the images of the devices of a network namespace, or why one cannot migrate.
 pub(crate) fn capture(
     there: &[Device],
     network: BorrowedFd<'_>,
