@@ -106,6 +106,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
     let is_it = |one: &StaleCopy| one.path == of.path && is_unchanged(tree, &stamp, one);
     let is_left = || tree.remnants.iter().any(is_it);
     let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
+    let may_replace = offer.contents.flags.get() & CONTENTS_REPLACES != 0;
     // Writable files are compared too: one that differs at this point is copied.
     match identity::differs_in(tree, of, &status, CaptureMode::Frozen, open) {
         None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields() {
@@ -125,6 +126,10 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
         {
             match yields() {
                 true => refused(&destination::FILE_DIFFERS, identity::UNVERIFIED),
+                // It may be this host's own, and is not older.
+                false if tree.is_closed_in_copied_tree(of) && !is_left() && !may_replace => {
+                    refused(&destination::FILE_NEWER, identity::UNVERIFIED)
+                }
                 false => Verdict::Replaces(status, identity::UNVERIFIED.to_owned()),
             }
         }
@@ -142,7 +147,6 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
                 (status.mtime_seconds, status.mtime_nanoseconds),
                 (of.file.mtime_seconds.get(), of.file.mtime_nanoseconds.get()),
             );
-            let may_replace = offer.contents.flags.get() & CONTENTS_REPLACES != 0;
             let is_older = here < there || is_left();
             if status.attributes & FIXED != 0 {
                 refused(&destination::FILE_PERMISSION, "it cannot be replaced")
