@@ -184,7 +184,8 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     same(&before, &listing(node2)?)?;
 
     // What was not copied is neither replaced nor taken for deleted on the way back.
-    copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
+    let options = "--copy-files --accept file-kept";
+    copy(cluster, &agents, &workload, (1, 0), options)?;
     let kept = in_job(node1, "cat newer busy trap/file one two")?;
     ensure!(kept.split_whitespace().eq(["ours"; 5]), "{kept}");
     workload.finish(node1)?;
