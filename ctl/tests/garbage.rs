@@ -49,7 +49,7 @@ fn hello(purpose: Purpose) -> Hello {
         journal: JournalId(1),
         port: 1,
         facts: b"fake".to_vec(),
-        job: Vec::new(),
+        job: b"{}".to_vec(),
         revoked: Vec::new(),
     }
 }
@@ -136,6 +136,32 @@ fn announced_lengths_are_not_believed() {
         wait_until("the migration is over", || {
             b.agent.status().expect("a status").active.is_empty()
         });
+    }
+}
+
+#[test]
+fn an_invalid_job_record_is_refused() {
+    let (_network, _a, b) = two_hosts(&[], &[]);
+    let long = format!(r#"{{"labels":["{}"]}}"#, "x".repeat(513));
+    for (job, cause) in [
+        ("", "EOF"),
+        (long.as_str(), "longer than 512 bytes"),
+        (r#"{"relay_cost":-1}"#, "relay cost is -1"),
+    ] {
+        let hello = Hello {
+            job: job.into(),
+            ..hello(Purpose::Migrate(MigrationId::from_bytes([1; 16])))
+        };
+        let mut connection = call(&b);
+        write_body(connection.as_mut(), &hello).expect("written");
+        match read_body::<Welcome>(connection.as_mut()) {
+            Err(FrameError::Aborted(failure)) => {
+                assert_eq!(failure.code.name(), "protocol-error");
+                assert!(failure.message.contains(cause), "{failure}");
+            }
+            other => panic!("{other:?}"),
+        }
+        is_refused(&b, connection);
     }
 }
 

@@ -329,11 +329,7 @@ fn receive_migration(
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
         let permit = agent.arrivals.permit(&name, migration, policy)?;
-        let mut info = JobInfo::decode(&hello.job).unwrap_or(JobInfo {
-            home: name,
-            is_pinned: true,
-            ..JobInfo::default()
-        });
+        let mut info = JobInfo::decode(&hello.job)?;
         let is_recall_check =
             std::mem::take(&mut info.is_recall_check) && permit.policy.users.is_none();
         // A restricted peer cannot have this agent pass its processes on.

@@ -7,6 +7,8 @@ use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use pmig_host::process_tree;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
 use pmig_relay::program;
@@ -31,6 +33,8 @@ const FILE_NAME: &str = "residents.json";
 
 /// As many as `--max-migrations` allows.
 const MAX_EXPECTED: usize = 256;
+/// Bounds the labels and node names of a peer's [`JobInfo`].
+const MAX_NAME_BYTES: usize = 512;
 
 /// What travels with a job, for placement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -69,13 +73,24 @@ impl JobInfo {
         Ok(serde_json::to_vec(self)?)
     }
 
-    /// Decodes a peer's, if it is within bounds.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let own: Self = serde_json::from_slice(bytes).ok()?;
-        let node = own.ticket.as_ref().map_or(0, |ticket| ticket.node.len());
-        (own.home.len() + node + own.labels.join(" ").len() <= 512
-            && (0.0..1e3).contains(&own.relay_cost))
-        .then_some(own)
+    /// Decodes a peer's, and checks its bounds.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Failure> {
+        let invalid = |why: String| {
+            let message = format!("the job's placement record is invalid: {why}");
+            Failure::new(FailureCode::ProtocolError, message)
+        };
+        let info: Self =
+            serde_json::from_slice(bytes).map_err(|error| invalid(error.to_string()))?;
+        let node = info.ticket.as_ref().map_or(0, |ticket| ticket.node.len());
+        if info.home.len() + node + info.labels.join(" ").len() > MAX_NAME_BYTES {
+            return Err(invalid(format!(
+                "its labels and node names are longer than {MAX_NAME_BYTES} bytes in all"
+            )));
+        }
+        if !(0.0..1e3).contains(&info.relay_cost) {
+            return Err(invalid(format!("its relay cost is {}", info.relay_cost)));
+        }
+        Ok(info)
     }
 }
 
