@@ -15,11 +15,11 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f15_maps: BPF maps with what is in them, there and back",
-            |cluster| travel(cluster, "f15_maps", &[1, 0]),
+            "bpf_maps_keep_their_contents: BPF maps with what is in them, there and back",
+            |cluster| travel(cluster, "bpf_maps", &[1, 0]),
         ).shares_agents(),
         Case::new(
-            "f15_refused: programs, other maps, and maps that others use, are refused by name, and so are other numbers of CPUs",
+            "other_bpf_objects_are_refused: programs, other maps, and maps that others use, are refused by name, and so are other numbers of CPUs",
             refused,
         )
         .most_cpus([2, 16])
@@ -31,7 +31,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
     by_name(cluster, Some("bpf"))?;
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "f15_maps")?;
+    let workload = Workload::start(node1, "bpf_maps")?;
     refuses(&agents, workload.pid, "bpf-cpus")?;
     workload.wait_for_beat(node1)?;
     workload.finish(node1)?;

@@ -71,7 +71,7 @@ const SANDBOXED: &[&str] = &[
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t5_blocked_calls: every call waits for its remaining time, without EINTR",
+            "blocked_calls_resume: every call waits for its remaining time, without EINTR",
             |cluster| blocked_calls(cluster, &some_of(CALLS), 3000),
         )
         .timeout(240).shares_agents(),
@@ -81,26 +81,26 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .kernels(&["newest", "6.12-cloud"]),
         Case::new(
-            "t5_time_left: what the kernel would start anew takes only the time that is left",
+            "restarted_calls_keep_their_deadline: what the kernel would start anew takes only the time that is left",
             |cluster| time_left(cluster, STARTED_ANEW),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t5_time_left: the same in a sandbox that forbids to go on with interrupted calls, and of io_uring",
+            "restarted_calls_keep_their_deadline: the same in a sandbox that forbids to go on with interrupted calls, and of io_uring",
             |cluster| time_left(cluster, SANDBOXED),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t5_next_call: what was left of one wait is not taken for the time of the next",
+            "next_wait_gets_its_full_time: what was left of one wait is not taken for the time of the next",
             next_call,
         ).thorough(),
         Case::new(
-            "t5_short_calls: no wait ends early, also if it begins just before the freeze",
+            "short_waits_never_end_early: no wait ends early, also if it begins just before the freeze",
             never_early,
         )
         .timeout(300).thorough(),
         Case::new(
-            "t5_one_long_call: a sleep goes on over three moves",
+            "long_wait_spans_three_moves: a sleep goes on over three moves",
             long_call,
         )
         .timeout(120).thorough(),
@@ -114,7 +114,7 @@ fn blocked_calls(cluster: &Cluster, calls: &[&str], wait: u32) -> Result<()> {
     let mut failures = Vec::new();
     let mut moved = Vec::new();
     for call in calls {
-        let command = format!("t5_blocked_call call={call} wait={wait} slack=30000 skew=3000");
+        let command = format!("blocked_call call={call} wait={wait} slack=30000 skew=3000");
         let workload = Workload::start(cluster.guest(0), &command)?;
         // In the middle of the first wait.
         std::thread::sleep(Duration::from_millis(300));
@@ -139,7 +139,7 @@ fn blocked_calls(cluster: &Cluster, calls: &[&str], wait: u32) -> Result<()> {
 
 fn absolute_ring_timeouts(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let command = "t5_blocked_call call=io_uring-absolute wait=20000 slack=30000 skew=3000";
+    let command = "blocked_call call=io_uring-absolute wait=20000 slack=30000 skew=3000";
     let workload = Workload::start(cluster.guest(1), command)?;
     migrate(cluster, &agents, &workload, 1, 0)?;
     let Err(error) = migrate(cluster, &agents, &workload, 0, 1) else {
@@ -162,7 +162,7 @@ fn time_left(cluster: &Cluster, calls: &[&str]) -> Result<()> {
     let mut moved = Vec::new();
     for call in calls {
         let command = format!(
-            "t5_blocked_call call={call} wait={} slack={} rounds=1",
+            "blocked_call call={call} wait={} slack={} rounds=1",
             wait.as_millis(),
             slack.as_millis()
         );
@@ -193,7 +193,7 @@ fn next_call(cluster: &Cluster) -> Result<()> {
         "poll-timeout sandbox=1",
     ] {
         let command = format!(
-            "t5_blocked_call call={call} wait={} slack={}",
+            "blocked_call call={call} wait={} slack={}",
             wait.as_millis(),
             scaled(Duration::from_secs(10)).as_millis()
         );
@@ -212,7 +212,7 @@ fn next_call(cluster: &Cluster) -> Result<()> {
 /// Frozen very often, each time only for a moment: after a long pause all waits would be over.
 fn never_early(cluster: &Cluster) -> Result<()> {
     let node1 = prepared(cluster)?;
-    let workload = Workload::start(node1, "t5_short_calls")?;
+    let workload = Workload::start(node1, "short_waits")?;
     let pid = workload.pid;
     let frozen = run_script(
         node1,
@@ -235,7 +235,7 @@ fn long_call(cluster: &Cluster) -> Result<()> {
     let wait = scaled(Duration::from_secs(45)).min(Duration::from_secs(90));
     let pause = Duration::from_secs(6);
     let command = format!(
-        "t5_blocked_call call=nanosleep wait={} slack={} rounds=1",
+        "blocked_call call=nanosleep wait={} slack={} rounds=1",
         wait.as_millis(),
         pause.as_millis()
     );

@@ -13,14 +13,14 @@ use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
 
 /// Programs that write their memory on another CPU, in all the ways that dirty tracking must see.
-const WRITERS: [&str; 2] = ["x2_writes large=8", "x2_in_place large=8"];
+const WRITERS: [&str; 2] = ["memory_writes large=8", "shmem_writes large=8"];
 const TREES: [&str; 6] = [
-    "t2_tree",
-    "m8_inherited",
-    "m5_shm",
-    "f3_deleted at=/root",
-    "f6_unix",
-    "f16_pty",
+    "process_tree",
+    "forked_memory",
+    "sysv_segments",
+    "deleted_files at=/root",
+    "unix_sockets",
+    "pty_pairs",
 ];
 
 pub(crate) fn cases() -> Vec<Case> {

@@ -15,7 +15,7 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("f8_configured: an address that is set for processes goes along with them, and with no others", addresses).thorough(),
+        Case::new("configured_address_follows_its_processes: an address that is set for processes goes along with them, and with no others", addresses).thorough(),
         Case::new("peer_policy_limits_arrivals: a host takes from another what its policy lets it, and no more", policy).thorough(),
     ]
 }

@@ -30,27 +30,27 @@ use crate::cases::workload::PROGRAMS;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t19_sandbox: what bwrap has put together, there and back",
+            "bwrap_sandbox_moves: what bwrap has put together, there and back",
             sandbox,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_overlay: what has changed in overlays, as root directory and elsewhere, there and back",
+            "overlays_keep_their_changes: what has changed in overlays, as root directory and elsewhere, there and back",
             overlays,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_container: what crun has started in a directory that both hosts have, there and back",
+            "crun_container_moves_or_is_refused: what crun has started in a directory that both hosts have, there and back",
             container,
         )
         .systemd()
         .timeout(180).thorough(),
         Case::new(
-            "t19_container: what would have more power elsewhere, or less of its files, is refused by name",
+            "crun_container_moves_or_is_refused: what would have more power elsewhere, or less of its files, is refused by name",
             refused,
         ).thorough(),
         Case::new(
-            "t19_container: whatever fails on the way, one copy runs",
+            "crun_container_moves_or_is_refused: whatever fails on the way, one copy runs",
             failures,
         )
         .timeout(300).thorough(),
@@ -78,7 +78,7 @@ const SCRIPT: &str = "/shared/inside.sh";
 
 /// Starts a container with a program in it that checks itself: `start` starts [`SCRIPT`] in it. It is moved by its first process.
 pub(crate) fn launch(node1: &Guest, start: &str) -> Result<Workload> {
-    const PROGRAM: &str = "m1_anonymous_memory";
+    const PROGRAM: &str = "anon_memory";
     let inside = format!("{PROGRAMS}/{PROGRAM} LOG; exec sleep infinity");
     let start = format!("bash -c 'echo \"{inside}\" >{SCRIPT}; {start}'");
     let mut workload = Workload::launch(node1, PROGRAM, &start)?;

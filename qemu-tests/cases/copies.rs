@@ -31,63 +31,63 @@ const PLACE: &str = "/root/f2";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f2_missing: files, their directories, owners, holes and mappings come along and back",
+            "missing_files_are_copied: files, their directories, owners, holes and mappings come along and back",
             missing,
         )
         .timeout(240).shares_agents(),
         Case::new(
-            "f2_older: of a file that is there in an older version only the difference is sent",
+            "older_files_get_a_delta: of a file that is there in an older version only the difference is sent",
             older,
         )
         .timeout(240).thorough(),
         Case::new(
-            "f2_newer: a newer file is overwritten only if that was said",
+            "newer_files_need_consent: a newer file is overwritten only if that was said",
             newer,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f2_attributes: extended attributes and access lists of files of every kind",
+            "copied_files_keep_xattrs: extended attributes and access lists of files of every kind",
             attributes,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f2_build: a program is known by its build-id, and another build is neither run nor replaced",
+            "executables_match_by_build_id: a program is known by its build-id, and another build is neither run nor replaced",
             build,
         )
         .timeout(180).thorough(),
         Case::new(
-            "m7_named: a file of huge pages that has a name comes along as others do, and back",
+            "hugetlbfs_files_are_copied: a file of huge pages that has a name comes along as others do, and back",
             huge_pages,
         )
         .timeout(180).thorough(),
-        Case::new("f2_space: a disk that is too small is refused", space).timeout(120).thorough(),
+        Case::new("small_disk_is_refused: a disk that is too small is refused", space).timeout(120).thorough(),
         Case::new(
-            "f2_returns: files that were closed or deleted elsewhere are so where the program comes back to",
+            "closed_files_come_back_current: files that were closed or deleted elsewhere are so where the program comes back to",
             returns,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f2_returns_killed: an agent dies between the removal of a file that was deleted elsewhere and the thaw",
+            "file_removal_survives_an_agent_crash: an agent dies between the removal of a file that was deleted elsewhere and the thaw",
             returns_to_dying_agent,
         )
         .timeout(240).thorough(),
         Case::new(
-            "f2_sqlite_wal: a database with a write-ahead log on a disk of the source, in a transaction",
+            "sqlite_wal_is_copied_in_a_transaction: a database with a write-ahead log on a disk of the source, in a transaction",
             |cluster| sqlite(cluster, "wal"),
         )
         .timeout(240).thorough(),
         Case::new(
-            "f2_aborted: whatever fails, the destination's files are as they were",
+            "aborted_copy_changes_no_file: whatever fails, the destination's files are as they were",
             |cluster| aborted(cluster, ABORTS),
         )
         .timeout(900).thorough(),
         Case::new(
-            "f2_agent_killed: whichever agent dies, the files are whole on the host that has the process",
+            "copied_files_survive_agent_crashes: whichever agent dies, the files are whole on the host that has the process",
             |cluster| aborted(cluster, KILLS),
         )
         .timeout(900).thorough(),
         Case::new(
-            "f6_paths_aborted: the path of a unix socket leads to where the process is, whatever fails",
+            "unix_socket_paths_survive_an_abort: the path of a unix socket leads to where the process is, whatever fails",
             socket_paths,
         )
         .timeout(180).thorough(),
@@ -176,7 +176,7 @@ fn missing(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, &format!("f2_copies dir={PLACE}"))?;
+    let workload = Workload::start(node1, &format!("local_files dir={PLACE}"))?;
     let pid = workload.pid;
     let (code, text) = json(
         node1,
@@ -222,7 +222,7 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     for node in [node1, node2] {
         set_huge_pages(node, 2048, PAGES)?;
     }
-    let workload = Workload::start(node1, "m7_named")?;
+    let workload = Workload::start(node1, "hugetlbfs_file")?;
     let command = format!("migrate --json {} node2", workload.pid);
     let (code, text) = json(node1, &agents, &command)?;
     ensure!(
@@ -256,7 +256,7 @@ fn older(cluster: &Cluster) -> Result<()> {
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     // Pauses, so that little changes on the way.
-    let command = format!("f2_copies dir={PLACE} big=64 pause=100");
+    let command = format!("local_files dir={PLACE} big=64 pause=100");
     let workload = Workload::start(node1, &command)?;
     let whole = copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
     // Two blocks of what is there are another; the last byte is missing.
@@ -285,7 +285,7 @@ fn newer(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, &format!("f2_copies dir={PLACE}"))?;
+    let workload = Workload::start(node1, &format!("local_files dir={PLACE}"))?;
     let pid = workload.pid;
     node2.run_ok(&format!(
         "mkdir {PLACE}; echo theirs >{PLACE}/still; touch -d '2100-01-01' {PLACE}/still"
@@ -310,12 +310,12 @@ fn newer(cluster: &Cluster) -> Result<()> {
 fn attributes(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "f2_attributes dir=/root")?;
+    let workload = Workload::start(node1, "file_xattrs dir=/root")?;
     copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
     copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
     copy(cluster, &agents, &workload, (0, 1), "--copy-files=update")?;
     workload.finish(node2)?;
-    let workload = Workload::start(node1, "f2_attributes dir=/root long=1")?;
+    let workload = Workload::start(node1, "file_xattrs dir=/root long=1")?;
     for command in ["explain --json", "migrate --json --copy-files"] {
         let host = if command.starts_with("migrate") {
             " node2"
@@ -339,17 +339,17 @@ fn build(cluster: &Cluster) -> Result<()> {
     let install = |from: &str, day: &str| {
         format!("rm -rf /root/bin; mkdir -p /root/bin; cp {PROGRAMS}/{from} {program}; touch -d {day} {program}")
     };
-    node1.run_ok(&install("t1_threads", "2026-02-01"))?;
+    node1.run_ok(&install("worker_threads", "2026-02-01"))?;
     let command = format!("{program} LOG foreground=1");
     let workload = Workload::launch(node1, "program", &command)?;
     // The same build with another time, and another inode.
-    node2.run_ok(&install("t1_threads", "2026-03-01"))?;
+    node2.run_ok(&install("worker_threads", "2026-03-01"))?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     workload.wait_for_beat(node2)?;
     // Another build, older and newer, and no program at all.
     for (other, day, option) in [
-        ("t12_rseq", "2025-01-01", "--copy-files"),
-        ("t12_rseq", "2030-01-01", "--copy-files=replace"),
+        ("rseq_counters", "2025-01-01", "--copy-files"),
+        ("rseq_counters", "2030-01-01", "--copy-files=replace"),
         ("check.py", "2025-01-01", ""),
     ] {
         node1.run_ok(&install(other, day))?;
@@ -361,7 +361,7 @@ fn build(cluster: &Cluster) -> Result<()> {
             "{told}"
         );
         node1.run_ok(&format!(
-            "cmp /proc/{}/exe {PROGRAMS}/t1_threads",
+            "cmp /proc/{}/exe {PROGRAMS}/worker_threads",
             another.pid
         ))?;
         ensure!(
@@ -393,7 +393,7 @@ fn space(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, &format!("f2_copies dir={PLACE} big=16"))?;
+    let workload = Workload::start(node1, &format!("local_files dir={PLACE} big=16"))?;
     node2.run_ok(&format!(
         "mkdir {PLACE}; mount -t tmpfs -o size=8m none {PLACE}"
     ))?;
@@ -415,7 +415,7 @@ fn space(cluster: &Cluster) -> Result<()> {
 fn away(cluster: &Cluster, agents: &Agents<'_>) -> Result<Workload> {
     clear(cluster)?;
     let node2 = cluster.guest(1);
-    let workload = Workload::start(cluster.guest(0), &format!("f2_returns.py dir={PLACE}"))?;
+    let workload = Workload::start(cluster.guest(0), &format!("closed_files.py dir={PLACE}"))?;
     copy(cluster, agents, &workload, (0, 1), "--copy-files")?;
     node2.run_ok(&format!("touch {}.away", workload.log))?;
     node2.wait_until(20, &format!("grep -q AWAY {}", workload.log))?;
@@ -471,7 +471,7 @@ fn sqlite(cluster: &Cluster, journal: &str) -> Result<()> {
     let agents = agents(cluster)?;
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let command = format!("f2_sqlite.py dir={PLACE} journal={journal}");
+    let command = format!("local_sqlite.py dir={PLACE} journal={journal}");
     let workload = Workload::start(node1, &command)?;
     copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
     copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
@@ -537,7 +537,7 @@ fn socket_paths(cluster: &Cluster) -> Result<()> {
         "destination:rebuild:end:kill",
         "destination:thaw:kill",
     ] {
-        let workload = Workload::start(cluster.guest(0), "f6_paths")?;
+        let workload = Workload::start(cluster.guest(0), "unix_paths")?;
         let index = usize::from(fault.starts_with("destination"));
         let command = format!("migrate --json --timeout 30 {} node2", workload.pid);
         let text = attempt(&agents, fault, &command)?.to_string();
@@ -557,7 +557,7 @@ fn socket_paths(cluster: &Cluster) -> Result<()> {
 fn one_fault(cluster: &Cluster, agents: &Agents<'_>, fault: &str) -> Result<()> {
     clear(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, &format!("f2_copies dir={PLACE} sparse=64"))?;
+    let workload = Workload::start(node1, &format!("local_files dir={PLACE} sparse=64"))?;
     // One file in an older version, all others missing.
     node2.run_ok(&format!(
         "mkdir {PLACE}; echo older >{PLACE}/data; touch -d 2001-01-01 {PLACE}/data {PLACE}"

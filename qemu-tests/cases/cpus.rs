@@ -47,13 +47,13 @@ fn counts(cluster: &Cluster) -> Result<()> {
         Ok(report)
     };
     let (small, large) = (cluster.guest(0), cluster.guest(1));
-    let job = Workload::start(large, "m1_anonymous_memory")?;
+    let job = Workload::start(large, "anon_memory")?;
     large.run_ok(&format!("taskset -a -c -p 0,1 {}", job.pid))?;
     ensure!(visits(&job, 0, "0")?.contains("cpu-fewer"));
     visits(&job, 1, "0,1")?;
     job.finish(large)?;
 
-    let job = Workload::start(small, "m1_anonymous_memory")?;
+    let job = Workload::start(small, "anon_memory")?;
     for _ in 0..2 {
         ensure!(visits(&job, 1, "0")?.contains("cpu-limited"));
         visits(&job, 0, "0")?;
@@ -64,7 +64,7 @@ fn counts(cluster: &Cluster) -> Result<()> {
     visits(&job, 1, "0,1")?;
     job.finish(large)?;
 
-    let job = Workload::start(small, "m1_anonymous_memory")?;
+    let job = Workload::start(small, "anon_memory")?;
     small.run_ok("mkdir -p /etc/pmig && echo 'all-cpus = true' >/etc/pmig/pmig.toml")?;
     let visited = visits(&job, 1, "0,1");
     small.run_ok("rm /etc/pmig/pmig.toml")?;
@@ -100,24 +100,24 @@ fn by_use(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     travel_with(cluster, &agents, "perl_hashes.pl", &[1, 0])?;
     for (program, texts) in [
-        ("t9_registers", ["cpu-features", "pku in /pmig"]),
-        ("m9_keys", ["cpu-features", "protection keys"]),
+        ("cpu_registers", ["cpu-features", "pku in /pmig"]),
+        ("protection_keys", ["cpu-features", "protection keys"]),
         (
-            "o15_use library=/usr/lib/x86_64-linux-gnu/libcrypto.so.3",
+            "cpu_feature_use library=/usr/lib/x86_64-linux-gnu/libcrypto.so.3",
             ["cpu-features", "aes in /usr/lib"],
         ),
         (
-            "o15_use generates=1",
+            "cpu_feature_use generates=1",
             ["cpu-features", "code generated at run time"],
         ),
-        ("o15_use handler=1", ["cpu-state", "signal handler"]),
+        ("cpu_feature_use handler=1", ["cpu-state", "signal handler"]),
     ] {
         let workload = Workload::start(node1, program)?;
         is_refused(&agents, 0, &format!("{} node2", workload.pid), &texts)?;
         workload.finish(node1)?;
     }
     // The smaller frame is understood where there are more registers.
-    for program in ["o15_use generates=1 handler=1", "t9_registers"] {
+    for program in ["cpu_feature_use generates=1 handler=1", "cpu_registers"] {
         let workload = Workload::start(node2, program)?;
         migrate(cluster, &agents, &workload, 1, 0)?;
         workload.finish(node1)?;
@@ -135,7 +135,7 @@ fn visit(cluster: &Cluster) -> Result<()> {
     let doctor = agents.pmigctl(0, "doctor --peer node2")?;
     ensure!(doctor.text().contains("GLIBC_TUNABLES="), "{doctor}");
 
-    let job = Workload::start(small, "o15_loader")?;
+    let job = Workload::start(small, "xsave_loader")?;
     let mappings = format!("grep ld-linux /proc/{}/maps | cut -d' ' -f1-3", job.pid);
     let before = small.run_ok(&mappings)?;
     migrate(cluster, &agents, &job, 0, 1)?;
@@ -159,7 +159,7 @@ fn visit(cluster: &Cluster) -> Result<()> {
         )
     };
     // This library chooses between SSE and AVX by itself, and is small enough to decode under TCG.
-    let job = Workload::start(small, "o15_loader library=libxxhash.so.0")?;
+    let job = Workload::start(small, "xsave_loader library=libxxhash.so.0")?;
     let restored = checkpoint(0, &job, "small")?;
     ensure!(restored.success(), "{restored}");
     has_bound(&job)?;
@@ -167,7 +167,7 @@ fn visit(cluster: &Cluster) -> Result<()> {
     is_refused(&agents, 1, &format!("{} node1", job.pid), &texts)?;
     job.finish(large)?;
 
-    let job = Workload::start(large, "o15_loader")?;
+    let job = Workload::start(large, "xsave_loader")?;
     let refused = checkpoint(1, &job, "large")?;
     let is_named = ["cpu-features", "avx2", "libc.so.6"].map(|text| refused.text().contains(text));
     ensure!(!refused.success() && is_named == [true; 3], "{refused}");
@@ -175,12 +175,12 @@ fn visit(cluster: &Cluster) -> Result<()> {
     ensure!(restored.success(), "{restored}");
     job.finish(large)?;
 
-    let job = Workload::start(small, "o15_use generates=1")?;
+    let job = Workload::start(small, "cpu_feature_use generates=1")?;
     let texts = ["cpu-state", "code generated at run time"];
     is_refused(&agents, 0, &format!("{} node2", job.pid), &texts)?;
     job.finish(small)?;
 
-    let job = Workload::start(small, "o15_static")?;
+    let job = Workload::start(small, "xsave_static")?;
     migrate(cluster, &agents.by("post-copy"), &job, 0, 1)?;
     large.wait_until(60, &format!("grep -q ^RAISED {}", job.log))?;
     job.finish(large).map(drop)

@@ -34,23 +34,23 @@ const LET_PING: &str = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f10_udp: datagrams that wait are read elsewhere, there and back",
+            "udp_keeps_queued_datagrams: datagrams that wait are read elsewhere, there and back",
             datagrams,
         ).shares_agents(),
         Case::new(
-            "f10_numbers: each datagram arrives that is sent once during the moves",
+            "udp_loses_no_datagram: each datagram arrives that is sent once during the moves",
             numbers,
         ).thorough(),
         Case::new(
-            "f10_sender: a socket that hears one sender of a group is refused by name",
+            "source_specific_multicast_is_refused: a socket that hears one sender of a group is refused by name",
             sender,
         ).thorough(),
         Case::new(
-            "f12_raw: ping, a raw socket and a client of UDP go on from the address of the other host, there and back",
+            "raw_sockets_move: ping, a raw socket and a client of UDP go on from the address of the other host, there and back",
             clients,
         ).shares_agents(),
         Case::new(
-            "f12_programs: ping and ip monitor, there and back",
+            "ping_and_ip_monitor_move: ping and ip monitor, there and back",
             programs,
         ).thorough(),
     ]
@@ -61,7 +61,7 @@ fn datagrams(cluster: &Cluster) -> Result<()> {
     give_address(cluster)?;
     let agents = agents(cluster)?;
     let network = cluster.network();
-    let command = format!("f10_udp address={SERVICE} count={COUNT}");
+    let command = format!("udp_queues address={SERVICE} count={COUNT}");
     let workload = Workload::start(cluster.guest(0), &command)?;
     let socket = network.inside(|| -> Result<UdpSocket> {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
@@ -102,7 +102,7 @@ fn datagrams(cluster: &Cluster) -> Result<()> {
 fn numbers(cluster: &Cluster) -> Result<()> {
     give_address(cluster)?;
     let agents = agents(cluster)?;
-    let command = format!("f10_numbers.py address={SERVICE}");
+    let command = format!("udp_sequence.py address={SERVICE}");
     let workload = Workload::start(cluster.guest(0), &command)?;
     let socket = cluster
         .network()
@@ -179,7 +179,7 @@ fn clients(cluster: &Cluster) -> Result<()> {
         let server = scope.spawn(|| echo_datagrams(&socket, &stop));
         let work = || -> Result<()> {
             let node1 = cluster.guest(0);
-            let workload = Workload::start(node1, "f12_raw peer=10.77.0.1")?;
+            let workload = Workload::start(node1, "raw_sockets peer=10.77.0.1")?;
             let explained = agents.pmigctl(0, &format!("explain --json {}", workload.pid))?;
             ensure!(explained.text().contains("address-changes"), "{explained}");
             for (from, to) in [(0, 1), (1, 0)] {

@@ -31,42 +31,42 @@ const VARIED: &str = "mkdir -p sub/deep empty; echo data >sub/deep/file; ln sub/
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f2_tree_inputs: a job finds the inputs that it opens later, and its tree comes back as it has become",
+            "copied_directory_has_later_inputs: a job finds the inputs that it opens later, and its tree comes back as it has become",
             inputs,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_results: results that are appended and closed are one whole file, and renamed files leave no trace",
+            "copied_directory_keeps_results_whole: results that are appended and closed are one whole file, and renamed files leave no trace",
             results,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_sqlite: a sqlite writer whose file is copied writes on, or is refused",
+            "copied_directory_keeps_sqlite_writing: a sqlite writer whose file is copied writes on, or is refused",
             sqlite,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_tmpfs: a working directory on tmpfs goes along without an option",
+            "tmpfs_working_directory_is_copied: a working directory on tmpfs goes along without an option",
             on_tmpfs,
         )
         .shares_agents(),
         Case::new(
-            "f2_tree_limits: a system, scratch, home or huge directory is not copied by accident",
+            "directories_are_not_copied_by_accident: a system, scratch, home or huge directory is not copied by accident",
             limits,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_aborted: a failed migration leaves the destination's tree as it was",
+            "aborted_copy_changes_no_directory: a failed migration leaves the destination's tree as it was",
             aborted,
         )
         .timeout(240)
         .thorough(),
         Case::new(
-            "f2_tree_many: a tree of 1,500 files goes there and back",
+            "copied_directory_takes_many_files: a tree of 1,500 files goes there and back",
             many,
         )
         .timeout(300)
@@ -89,7 +89,7 @@ fn in_job(guest: &Guest, script: &str) -> Result<String> {
 fn start(cluster: &Cluster, script: &str, options: &str) -> Result<Workload> {
     clear(cluster)?;
     in_job(cluster.guest(0), script)?;
-    let command = format!("f2_directory.py dir={JOB} {options}");
+    let command = format!("local_directory.py dir={JOB} {options}");
     Workload::start(cluster.guest(0), &command)
 }
 
@@ -206,7 +206,7 @@ fn on_tmpfs(cluster: &Cluster) -> Result<()> {
     const JOB: &str = "/dev/shm/f2-job";
     let agents = agents(cluster)?;
     cluster.guest(0).run_ok(&format!("mkdir {JOB}"))?;
-    let command = format!("f2_directory.py dir={JOB} job=appends pause=20");
+    let command = format!("local_directory.py dir={JOB} job=appends pause=20");
     let workload = Workload::start(cluster.guest(0), &command)?;
     is_named(
         &copy(cluster, &agents, &workload, (0, 1), "")?,

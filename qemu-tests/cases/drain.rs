@@ -63,11 +63,11 @@ fn selected(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let movable = [
-        Workload::start(node1, "m1_anonymous_memory large=8")?,
-        Workload::start(node1, "f4_pipes")?,
+        Workload::start(node1, "anon_memory large=8")?,
+        Workload::start(node1, "pipe_buffers")?,
     ];
     let socket = Workload::start(node1, "refused kind=packet-ring")?;
-    let other = Workload::start(node1, "t1_threads")?;
+    let other = Workload::start(node1, "worker_threads")?;
     // Only the destination knows that it has no such file.
     node1.run_ok("touch /opt/only-here")?;
     let lacking = node1.start("sleep 600", "/opt/only-here")?;
@@ -117,7 +117,7 @@ fn selected(cluster: &Cluster) -> Result<()> {
     }
     node1.run_ok(&format!("kill {lacking}; rm /opt/only-here"))?;
     // Nothing that was asked for is left.
-    let last = Workload::start(node1, "t1_threads")?;
+    let last = Workload::start(node1, "worker_threads")?;
     let output = agents.pmigctl(0, &format!("drain --to node2 --pid {}", last.pid))?;
     ensure!(
         output.success() && output.text().contains("to node2:7788, downtime about"),
@@ -136,14 +136,14 @@ fn selected(cluster: &Cluster) -> Result<()> {
 
 fn shared_out(cluster: &Cluster) -> Result<()> {
     const PROGRAMS: [&str; 8] = [
-        "m1_anonymous_memory large=8",
-        "t1_threads",
-        "t4_signals",
-        "t7_clocks",
-        "f1_files",
-        "f4_pipes",
-        "m2_private_file",
-        "t6_timers",
+        "anon_memory large=8",
+        "worker_threads",
+        "signal_state",
+        "steady_clocks",
+        "regular_files",
+        "pipe_buffers",
+        "private_mapping",
+        "interval_timers",
     ];
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
@@ -210,7 +210,7 @@ pub(crate) fn install(guest: &Guest, defaults: &str) -> Result<()> {
 fn installed(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let on = |guest: &Guest, command: &str| guest.run_ok_within(90, command);
-    let workload = Workload::start(node1, "t1_threads")?;
+    let workload = Workload::start(node1, "worker_threads")?;
     for guest in [node1, node2] {
         hide_drivers(guest)?;
         on(guest, &format!("dpkg --install {PACKAGES}"))?;
@@ -305,10 +305,10 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     install(node2, "")?;
     let workload = Workload::launch(
         node1,
-        "t1_threads",
+        "worker_threads",
         &format!(
             "systemd-run --quiet --property StandardOutput=append:LOG --property StandardError=append:LOG \\
-            {PROGRAMS}/t1_threads LOG foreground=1"
+            {PROGRAMS}/worker_threads LOG foreground=1"
         ),
     )?;
     node1.put("/srv/talker.py", TALKER.as_bytes(), 0o644)?;

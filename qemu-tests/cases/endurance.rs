@@ -286,7 +286,7 @@ fn port_noise(cluster: &Cluster) -> Result<()> {
         .wait_until(20, &format!("[ $({memory}) -lt {most} ]"))
         .with_context(|| format!("the agent has had {resident} KiB"))?;
     // And it still does its work.
-    let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+    let workload = Workload::start(node1, "anon_memory large=8")?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     workload.finish(node2)?;
     Ok(())
@@ -294,7 +294,7 @@ fn port_noise(cluster: &Cluster) -> Result<()> {
 
 fn many_times(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "t1_threads threads=4")?;
+    let workload = Workload::start(cluster.guest(0), "worker_threads threads=4")?;
     let round = || -> Result<()> {
         agents.migrate(0, workload.pid, 1)?;
         agents.migrate(1, workload.pid, 0)?;
@@ -327,14 +327,14 @@ fn many_at_once(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     let commands = [
-        "m1_anonymous_memory large=8",
-        "t1_threads",
-        "t4_signals",
-        "t7_clocks",
-        "t9_registers",
-        "f1_files",
-        "f4_pipes",
-        "m2_private_file",
+        "anon_memory large=8",
+        "worker_threads",
+        "signal_state",
+        "steady_clocks",
+        "cpu_registers",
+        "regular_files",
+        "pipe_buffers",
+        "private_mapping",
     ];
     let workloads: Vec<Workload> = commands
         .iter()

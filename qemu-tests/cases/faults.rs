@@ -417,7 +417,7 @@ fn cut_around_commit(cluster: &Cluster) -> Result<()> {
         "source:commit:begin",
         "source:thaw:begin",
     ]) {
-        let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+        let workload = Workload::start(node1, "anon_memory large=8")?;
         with_fault(&agents, 0, &format!("{point}:delay=1500"))?;
         let migration = node1.spawn(&format!(
             "exec {TOOL} migrate --json {} node2",
@@ -520,7 +520,7 @@ fn full_disk(cluster: &Cluster) -> Result<()> {
 fn crash(cluster: &Cluster) -> Result<()> {
     for (crashes, survives) in [(1, 0), (0, 1)] {
         let agents = agents(cluster)?;
-        let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=8")?;
+        let workload = Workload::start(cluster.guest(0), "anon_memory large=8")?;
         with_fault(&agents, 0, "source:commit:end:delay=10000")?;
         let _moving = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
         agents.wait_for_log(0, "a fault was asked for here", Duration::from_secs(30))?;
@@ -540,7 +540,7 @@ fn crash(cluster: &Cluster) -> Result<()> {
 fn out_of_memory(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "m1_anonymous_memory large=96")?;
+    let workload = Workload::start(node1, "anon_memory large=96")?;
     // The vessel is a child of the agent, so it is in the agent's cgroup.
     node2.run_ok(
         "mountpoint -q /sys/fs/cgroup || mount -t cgroup2 cgroup2 /sys/fs/cgroup
@@ -570,7 +570,7 @@ fn out_of_memory(cluster: &Cluster) -> Result<()> {
 fn timeout(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+    let workload = Workload::start(node1, "anon_memory large=8")?;
     with_fault(&agents, 0, "source:transfer:delay=8000")?;
     let output = agents.pmigctl(
         0,
@@ -588,7 +588,7 @@ fn timeout(cluster: &Cluster) -> Result<()> {
 /// For longer than a peer may be silent, and than the kernel tries to get rid of what it has to send.
 fn slow_destination(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=64")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=64")?;
     with_fault(&agents, 1, "destination:transfer:delay=12000")?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     workload.finish(cluster.guest(1))?;
@@ -599,7 +599,7 @@ fn both_die(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     for phase in ["capture", "transfer", "commit", "thaw"] {
-        let workload = Workload::start(node1, "m1_anonymous_memory large=8")?;
+        let workload = Workload::start(node1, "anon_memory large=8")?;
         with_fault(&agents, 0, &format!("source:{phase}:end:kill"))?;
         with_fault(&agents, 1, &format!("destination:{phase}:end:kill"))?;
         let output = agents.pmigctl(
@@ -675,7 +675,7 @@ fn exchange(cluster: &Cluster) -> Result<()> {
 fn resolved_by_hand(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "t1_threads")?;
+    let workload = Workload::start(node1, "worker_threads")?;
     with_fault(&agents, 0, "source:commit:end:kill")?;
     let output = agents.pmigctl(0, &format!("migrate --json {} node2", workload.pid))?;
     agents

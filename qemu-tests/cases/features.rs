@@ -27,194 +27,194 @@ use crate::cases::workload::Workload;
 /// Name, program with its arguments.
 pub(crate) const MOVES: &[(&str, &str)] = &[
     (
-        "m1_anonymous_memory: heap, stack and mappings of every protection",
-        "m1_anonymous_memory large=8",
+        "anonymous_memory_moves: heap, stack and mappings of every protection",
+        "anon_memory large=8",
     ),
     (
-        "m1_vdso_and_auxv: the vdso answers at its address",
-        "m1_vdso_and_auxv pause=150",
+        "vdso_keeps_its_address: the vdso answers at its address",
+        "vdso_and_auxv pause=150",
     ),
-    ("m2_private_file: pages copied on write", "m2_private_file"),
+    ("private_mappings_keep_written_pages: pages copied on write", "private_mapping"),
     (
-        "m3_shared_file: dirty pages of a shared file",
-        "m3_shared_file anonymous=0",
-    ),
-    (
-        "m4_shared_anonymous_alone: shared memory that nobody else has",
-        "m3_shared_file file=0",
+        "shared_mappings_keep_dirty_pages: dirty pages of a shared file",
+        "shared_mapping anonymous=0",
     ),
     (
-        "m6_memfd: memory files with seals, holes, several views",
-        "m6_memfd",
+        "shared_anonymous_memory_moves: shared memory that nobody else has",
+        "shared_mapping file=0",
     ),
     (
-        "m9_guards: guard regions in memory of every kind",
-        "m9_guards",
+        "memfds_keep_seals_and_holes: memory files with seals, holes, several views",
+        "memfd_seals",
     ),
     (
-        "m9_keys: protection keys, each thread's rights, memory that can only be executed",
-        "m9_keys",
-    ),
-    ("m9_numa: NUMA policies of threads and mappings", "m9_numa"),
-    (
-        "m9_settings: barriers, huge pages, merging, no writable code, sealed memory",
-        "m9_settings",
+        "guard_regions_move: guard regions in memory of every kind",
+        "guard_regions",
     ),
     (
-        "t1_threads: 64 threads with mutexes, conditions, a barrier, a semaphore",
-        "t1_threads",
+        "protection_keys_move: protection keys, each thread's rights, memory that can only be executed",
+        "protection_keys",
+    ),
+    ("numa_policies_move: NUMA policies of threads and mappings", "numa_policies"),
+    (
+        "mm_settings_move: barriers, huge pages, merging, no writable code, sealed memory",
+        "mm_settings",
     ),
     (
-        "t4_signals: actions, masks, alternate stacks, queued signals with their values",
-        "t4_signals pause=150",
+        "threads_lose_no_work: 64 threads with mutexes, conditions, a barrier, a semaphore",
+        "worker_threads",
     ),
     (
-        "t6_timers: interval timers and POSIX timers count every expiration",
-        "t6_timers",
+        "signal_state_moves: actions, masks, alternate stacks, queued signals with their values",
+        "signal_state pause=150",
     ),
     (
-        "t6_cpu_timers: timers of CPU time, limits and sleeps count what the program uses",
-        "t6_cpu_timers",
-    ),
-    ("t7_clocks: no clock goes back or jumps", "t7_clocks"),
-    ("t8_times: start times and what was used go on", "t8_times"),
-    ("t9_registers: all that the CPU has", "t9_registers"),
-    (
-        "t9_segments: segments of a process and of its threads",
-        "t9_segments",
+        "timers_lose_no_expiration: interval timers and POSIX timers count every expiration",
+        "interval_timers",
     ),
     (
-        "t9_settings: threads without the TSC or CPUID, or that speculate less",
-        "t9_settings",
+        "cpu_timers_keep_counting: timers of CPU time, limits and sleeps count what the program uses",
+        "cpu_timers",
+    ),
+    ("clocks_stay_continuous: no clock goes back or jumps", "steady_clocks"),
+    ("start_and_cpu_times_move: start times and what was used go on", "process_times"),
+    ("registers_move: all that the CPU has", "cpu_registers"),
+    (
+        "ldt_segments_move: segments of a process and of its threads",
+        "ldt_segments",
     ),
     (
-        "t12_rseq: restartable sequences stay registered",
-        "t12_rseq",
+        "cpu_controls_move: threads without the TSC or CPUID, or that speculate less",
+        "cpu_controls",
     ),
     (
-        "t13_robust: robust mutexes, and the end of threads",
-        "t13_robust",
+        "rseq_stays_registered: restartable sequences stay registered",
+        "rseq_counters",
     ),
     (
-        "t15_scheduling: classes, priorities, nice values",
-        "t15_scheduling",
+        "robust_lists_move: robust mutexes, and the end of threads",
+        "robust_mutexes",
     ),
     (
-        "t16_placement: CPUs, priorities for input and output, timer slack",
-        "t16_placement",
+        "threads_keep_their_scheduling: classes, priorities, nice values",
+        "sched_policies",
     ),
     (
-        "t17_credentials: another user, groups, capabilities, secure bits, limits",
-        "t17_credentials pause=150",
+        "threads_keep_affinity_and_ioprio: CPUs, priorities for input and output, timer slack",
+        "cpu_affinity",
     ),
     (
-        "t17_threads: each thread its own user, groups and capabilities",
-        "t17_threads",
+        "credentials_move: another user, groups, capabilities, secure bits, limits",
+        "process_creds pause=150",
     ),
     (
-        "t17_environment: umask, directory, names, personality, filters, scores",
-        "t17_environment pause=150",
+        "threads_keep_their_credentials: each thread its own user, groups and capabilities",
+        "thread_creds",
     ),
     (
-        "t18_seccomp: filters of one thread and of many, with every action",
-        "t18_seccomp pause=150",
-    ),
-    ("t18_strict: a thread in strict mode", "t18_strict"),
-    (
-        "f1_files: positions, flags, shared descriptions, a directory half-way",
-        "f1_files",
-    ),
-    ("f1_devices: null, zero, full, random", "f1_devices"),
-    (
-        "f4_pipes: bytes in full and large pipes, numbers in flow",
-        "f4_pipes",
-    ),
-    ("f4_named_pipe: bytes in a named pipe", "f4_pipes fifo=1"),
-    (
-        "f13_events: eventfds, signalfds, timerfds, epoll sets in every mode",
-        "f13_events",
-    ),
-    ("f1_paths: places in the file system (O_PATH)", "f1_paths"),
-    (
-        "f1_kernel_files: files of procfs and sysfs that stay open",
-        "f1_kernel_files",
+        "process_attributes_move: umask, directory, names, personality, filters, scores",
+        "process_attrs pause=150",
     ),
     (
-        "f14_pidfd: handles on processes and threads, alive, ended and gone",
-        "f14_pidfd",
+        "seccomp_filters_move: filters of one thread and of many, with every action",
+        "seccomp_filters pause=150",
+    ),
+    ("strict_seccomp_moves: a thread in strict mode", "seccomp_strict"),
+    (
+        "open_files_keep_their_state: positions, flags, shared descriptions, a directory half-way",
+        "regular_files",
+    ),
+    ("memory_devices_stay_open: null, zero, full, random", "memory_devices"),
+    (
+        "pipes_keep_their_bytes: bytes in full and large pipes, numbers in flow",
+        "pipe_buffers",
+    ),
+    ("fifos_keep_their_bytes: bytes in a named pipe", "pipe_buffers fifo=1"),
+    (
+        "event_fds_lose_no_event: eventfds, signalfds, timerfds, epoll sets in every mode",
+        "event_fds",
+    ),
+    ("path_descriptors_move: places in the file system (O_PATH)", "path_fds"),
+    (
+        "procfs_files_stay_open: files of procfs and sysfs that stay open",
+        "procfs_files",
     ),
     (
-        "f17_locks: locks of the process, of open files, of whole files",
-        "f17_locks",
-    ),
-    ("f1_owners: whom files signal, and leases", "f1_owners"),
-    (
-        "f12_netlink: who asks the kernel, and hears of addresses and devices, asks and hears that of the other host",
-        "f12_netlink",
+        "pidfds_keep_their_targets: handles on processes and threads, alive, ended and gone",
+        "process_fds",
     ),
     (
-        "f12_packet: packet sockets with a filter, with more packets than their own, and such that share them",
-        "f12_packet",
+        "file_locks_stay_held: locks of the process, of open files, of whole files",
+        "file_locks",
+    ),
+    ("sigio_owners_and_leases_move: whom files signal, and leases", "sigio_owners"),
+    (
+        "netlink_sockets_move: who asks the kernel, and hears of addresses and devices, asks and hears that of the other host",
+        "netlink_sockets",
+    ),
+    (
+        "packet_sockets_move: packet sockets with a filter, with more packets than their own, and such that share them",
+        "packet_sockets",
     ),
 ];
 
 /// The same for the thorough tier: programs of the first list with other arguments, and slow ones.
 const VARIANTS: &[(&str, &str)] = &[
     (
-        "m1_anonymous_memory: the same with 64 MiB",
-        "m1_anonymous_memory",
+        "anonymous_memory_moves: the same with 64 MiB",
+        "anon_memory",
     ),
     (
-        "m1_sparse_memory: few pages in 64 GiB, holes, zero pages",
-        "m1_sparse_memory size=256",
+        "sparse_memory_moves: few pages in 64 GiB, holes, zero pages",
+        "sparse_memory size=256",
     ),
     (
-        "m9_settings_advised: huge pages where they were asked for",
-        "m9_settings advised=1",
+        "advised_only_thp_moves: huge pages where they were asked for",
+        "mm_settings advised=1",
     ),
     (
-        "t9_registers_avx: up to YMM registers",
-        "t9_registers isa=avx",
+        "avx_state_moves: up to YMM registers",
+        "cpu_registers isa=avx",
     ),
     (
-        "t9_registers_sse: up to XMM registers",
-        "t9_registers isa=sse",
+        "sse_state_moves: up to XMM registers",
+        "cpu_registers isa=sse",
     ),
     (
-        "t13_priority_inheritance: a held mutex with waiters",
-        "t13_robust pi=1",
+        "pi_mutexes_keep_their_waiters: a held mutex with waiters",
+        "robust_mutexes pi=1",
     ),
     (
-        "t17_capabilities_of_root: root with few capabilities",
-        "t17_credentials keep_root=1 pause=150",
+        "root_regains_no_capability: root with few capabilities",
+        "process_creds keep_root=1 pause=150",
     ),
     (
-        "t17_credentials_without_nnp: the same without no_new_privs",
-        "t17_credentials nnp=0 pause=150",
+        "credentials_move_without_no_new_privs: the same without no_new_privs",
+        "process_creds nnp=0 pause=150",
     ),
     (
-        "t17_chroot: another root directory",
-        "t17_environment chroot=/shared pause=150",
+        "chroot_moves: another root directory",
+        "process_attrs chroot=/shared pause=150",
     ),
     (
-        "t18_seccomp_log: what filters want to be logged is logged",
-        "t18_seccomp log=1 nnp=0 pause=150",
+        "seccomp_keeps_logging: what filters want to be logged is logged",
+        "seccomp_filters log=1 nnp=0 pause=150",
     ),
     (
-        "t18_strict_leader: the first thread in strict mode",
-        "t18_strict leader=1",
+        "strict_seccomp_leader_moves: the first thread in strict mode",
+        "seccomp_strict leader=1",
     ),
     (
-        "f4_pipes_with_one_end: the other end closed",
-        "f4_pipes one_end=1",
+        "half_closed_pipes_move: the other end closed",
+        "pipe_buffers one_end=1",
     ),
     (
-        "f4_pipes_in_packet_mode: packets stay packets",
-        "f4_pipes packets=1",
+        "pipes_keep_packet_boundaries: packets stay packets",
+        "pipe_buffers packets=1",
     ),
     (
-        "f1_kernel_files: the same as an ordinary user, who sees less",
-        "f1_kernel_files user=1000",
+        "procfs_files_stay_open: the same as an ordinary user, who sees less",
+        "procfs_files user=1000",
     ),
 ];
 
@@ -232,191 +232,191 @@ pub(crate) fn cases() -> Vec<Case> {
         .collect();
     cases.extend([
         Case::new(
-            "f12_tun: a network device whose packets a program reads and writes, with its addresses and routes",
+            "tun_device_moves: a network device whose packets a program reads and writes, with its addresses and routes",
             |cluster| {
                 prepare_tuns(cluster)?;
-                travel(cluster, "f12_tun.py", &[1, 0])?;
-                aborted_late(cluster, "f12_tun.py")
+                travel(cluster, "tun_device.py", &[1, 0])?;
+                aborted_late(cluster, "tun_device.py")
             },
         ).thorough(),
         Case::new(
-            "f12_tun_own: such devices in a network of the program's own, and such that stay when it ends",
+            "private_and_persistent_tun_devices_move: such devices in a network of the program's own, and such that stay when it ends",
             own_tuns,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t18_dispatch: threads that intercept their own system calls, there and back, and where nobody may",
+            "syscall_user_dispatch_moves: threads that intercept their own system calls, there and back, and where nobody may",
             intercepting,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t9_settings_speculation: ways to speculate less, there and back, and a host without them",
+            "speculation_controls_move: ways to speculate less, there and back, and a host without them",
             unsafe_destination,
         )
         .cpu([SAFER, SAFER, "max"])
         .guests(3)
         .timeout(180).thorough(),
         Case::new(
-            "t1_thousand: a thousand threads asleep and in futexes",
-            |cluster| move_and_check(cluster, "t1_thousand"),
+            "a_thousand_threads_move: a thousand threads asleep and in futexes",
+            |cluster| move_and_check(cluster, "many_threads"),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t1_leaderless: processes whose first thread has ended while others run, there and back",
+            "zombie_leaders_move: processes whose first thread has ended while others run, there and back",
             |cluster| {
-                travel(cluster, "t1_leaderless", &[1, 0])?;
-                travel(cluster, "t1_leaderless exit=3", &[1])
+                travel(cluster, "zombie_leader", &[1, 0])?;
+                travel(cluster, "zombie_leader exit=3", &[1])
             },
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "t1_leaderless: such processes go on when the migration is aborted, and move with the next one",
-            |cluster| aborted_late(cluster, "t1_leaderless"),
+            "zombie_leaders_move: such processes go on when the migration is aborted, and move with the next one",
+            |cluster| aborted_late(cluster, "zombie_leader"),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t2_tree: parents, sessions, groups, orphans, ended children, shared memory, files, tables",
-            |cluster| move_and_check(cluster, "t2_tree"),
+            "tree_keeps_its_relations: parents, sessions, groups, orphans, ended children, shared memory, files, tables",
+            |cluster| move_and_check(cluster, "process_tree"),
         )
         .timeout(120).shares_agents(),
         Case::new(
-            "t2_tables: threads with descriptors and directories of their own, there and back",
-            |cluster| travel(cluster, "t2_tables", &[1, 0, 1]),
+            "threads_keep_unshared_tables: threads with descriptors and directories of their own, there and back",
+            |cluster| travel(cluster, "unshared_tables", &[1, 0, 1]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t2_sharing: threads and processes that share any of what clone and unshare give and part, there and back",
-            |cluster| travel(cluster, "t2_sharing", &[1, 0, 1]),
+            "clone_sharing_is_kept: threads and processes that share any of what clone and unshare give and part, there and back",
+            |cluster| travel(cluster, "clone_sharing", &[1, 0, 1]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t2_reaper: who leads a session has left whoever adopted from it, there and back",
-            |cluster| travel(cluster, "t2_reaper", &[1, 0, 1]),
+            "session_outlives_its_subreaper: who leads a session has left whoever adopted from it, there and back",
+            |cluster| travel(cluster, "child_subreaper", &[1, 0, 1]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t2_tree_of_a_hundred: the same with a hundred processes more",
-            |cluster| move_and_check(cluster, "t2_tree workers=100 quiet=1"),
+            "tree_of_a_hundred_moves: the same with a hundred processes more",
+            |cluster| move_and_check(cluster, "process_tree workers=100 quiet=1"),
         )
         .timeout(240)
         .thorough(),
         Case::new(
             "round_trip_tree: a tree back where it came from, and there again",
-            |cluster| travel(cluster, "t2_tree", &[1, 0, 1]),
+            |cluster| travel(cluster, "process_tree", &[1, 0, 1]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t2_generated: random trees of processes, or the one of PMIG_SEED",
+            "random_trees_move: random trees of processes, or the one of PMIG_SEED",
             generated,
         )
         .timeout(900).thorough(),
         Case::new(
-            "t17_apparmor: what profiles, hats, stacks forbid stays forbidden, and what they allow works, there and back",
+            "apparmor_confinement_moves: what profiles, hats, stacks forbid stays forbidden, and what they allow works, there and back",
             confined,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t17_apparmor_tree: processes, and sockets with files on their way, under a profile, there and back",
+            "apparmor_confined_tree_moves: processes, and sockets with files on their way, under a profile, there and back",
             |cluster| {
                 load_profiles(cluster)?;
-                travel(cluster, "t2_tree profile=pmig-test", &[1, 0])?;
-                travel(cluster, "f6_unix profile=pmig-test", &[1, 0])
+                travel(cluster, "process_tree profile=pmig-test", &[1, 0])?;
+                travel(cluster, "unix_sockets profile=pmig-test", &[1, 0])
             },
         )
         .timeout(240).thorough(),
         Case::new(
-            "f3_deleted: files without a name, on each host's own disk",
-            |cluster| move_and_check(cluster, "f3_deleted at=/root"),
+            "deleted_files_move: files without a name, on each host's own disk",
+            |cluster| move_and_check(cluster, "deleted_files at=/root"),
         )
         .timeout(180).thorough(),
         Case::new(
-            "f3_deleted_on_shared_storage: the same on a file system that both hosts have",
-            |cluster| move_and_check(cluster, "f3_deleted megabytes=4 sparse=1"),
+            "deleted_files_move_on_shared_storage: the same on a file system that both hosts have",
+            |cluster| move_and_check(cluster, "deleted_files megabytes=4 sparse=1"),
         )
         .timeout(180).shares_agents(),
         Case::new(
             "round_trip_ghost_files: memory files, deleted files and named pipes",
             |cluster| {
-                travel(cluster, "m6_memfd", &[1, 0])?;
-                travel(cluster, "f4_pipes fifo=1", &[1, 0])?;
-                travel(cluster, "f3_deleted at=/dev/shm megabytes=4 sparse=1", &[1, 0])
+                travel(cluster, "memfd_seals", &[1, 0])?;
+                travel(cluster, "pipe_buffers fifo=1", &[1, 0])?;
+                travel(cluster, "deleted_files at=/dev/shm megabytes=4 sparse=1", &[1, 0])
             },
         )
         .timeout(240).thorough(),
         Case::new(
-            "f16_pty: pseudo terminals, what waits in them, sessions that they control, there and back",
-            |cluster| travel(cluster, "f16_pty", &[1, 0]),
+            "ptys_move: pseudo terminals, what waits in them, sessions that they control, there and back",
+            |cluster| travel(cluster, "pty_pairs", &[1, 0]),
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "f16_pty: terminals whose numbers are taken on the destination keep them",
+            "ptys_move: terminals whose numbers are taken on the destination keep them",
             taken_terminals,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f16_bash: an interactive bash with job control, there and back",
-            |cluster| travel(cluster, "f16_bash.py", &[1, 0]),
+            "interactive_bash_moves: an interactive bash with job control, there and back",
+            |cluster| travel(cluster, "interactive_bash.py", &[1, 0]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "f6_unix: unix sockets with messages, files and credentials on their way, names, settings, calls that wait",
-            |cluster| travel(cluster, "f6_unix", &[1, 0]),
+            "unix_sockets_keep_their_queues: unix sockets with messages, files and credentials on their way, names, settings, calls that wait",
+            |cluster| travel(cluster, "unix_sockets", &[1, 0]),
         )
         .timeout(120).shares_agents(),
         Case::new(
-            "f6_paths: unix sockets that are found by their paths, there and back",
+            "unix_sockets_keep_their_paths: unix sockets that are found by their paths, there and back",
             |cluster| {
-                travel(cluster, "f6_paths", &[1, 0])?;
-                travel(cluster, "f6_paths base=/run closed=1", &[1, 0])
+                travel(cluster, "unix_paths", &[1, 0])?;
+                travel(cluster, "unix_paths base=/run closed=1", &[1, 0])
             },
         )
         .timeout(120).thorough(),
         Case::new(
-            "f13_inotify: watches of files and directories, under their numbers, there and back",
-            |cluster| watches(cluster, "f13_inotify"),
+            "inotify_keeps_its_watches: watches of files and directories, under their numbers, there and back",
+            |cluster| watches(cluster, "inotify_watches"),
         ).shares_agents(),
         Case::new(
-            "f15_fanotify: marks of files and directories, there and back; what else fanotify can do is refused by name",
+            "fanotify_keeps_its_marks: marks of files and directories, there and back; what else fanotify can do is refused by name",
             |cluster| {
                 by_name(cluster, Some("fanotify"))?;
-                watches(cluster, "f15_fanotify")
+                watches(cluster, "fanotify_marks")
             },
         )
         .timeout(180).thorough(),
         Case::new(
-            "t4_stopped: what is stopped stays stopped until it is continued",
+            "stopped_process_stays_stopped: what is stopped stays stopped until it is continued",
             stopped,
         ).shares_agents(),
         Case::new(
-            "t4_jobs: stopped children whose parent has seen it or has not, and continued ones",
-            |cluster| travel(cluster, "t4_jobs", &[1, 0]),
+            "stopped_children_keep_their_wait_status: stopped children whose parent has seen it or has not, and continued ones",
+            |cluster| travel(cluster, "stopped_jobs", &[1, 0]),
         ).shares_agents(),
         Case::new(
             "round_trip_process: back where it came from, and there again",
-            |cluster| travel(cluster, "m1_anonymous_memory large=16", &[1, 0, 1, 0]),
+            |cluster| travel(cluster, "anon_memory large=16", &[1, 0, 1, 0]),
         )
         .timeout(120).thorough(),
         Case::new(
             "round_trip_threads: the same with 64 threads",
-            |cluster| travel(cluster, "t1_threads", &[1, 0, 1, 0]),
+            |cluster| travel(cluster, "worker_threads", &[1, 0, 1, 0]),
         )
         .timeout(120)
         .thorough(),
         Case::new(
             "round_trip_signals: the same with queued signals and timers",
             |cluster| {
-                travel(cluster, "t4_signals", &[1, 0])?;
-                travel(cluster, "t6_timers", &[1, 0])?;
-                travel(cluster, "t6_cpu_timers", &[1, 0])?;
-                travel(cluster, "t8_times", &[1, 0])
+                travel(cluster, "signal_state", &[1, 0])?;
+                travel(cluster, "interval_timers", &[1, 0])?;
+                travel(cluster, "cpu_timers", &[1, 0])?;
+                travel(cluster, "process_times", &[1, 0])
             },
         )
         .thorough(),
         Case::new(
             "round_trip_seccomp: the same with filters and strict mode",
             |cluster| {
-                travel(cluster, "t18_seccomp", &[1, 0])?;
-                travel(cluster, "t18_strict", &[1, 0])
+                travel(cluster, "seccomp_filters", &[1, 0])?;
+                travel(cluster, "seccomp_strict", &[1, 0])
             },
         )
         .timeout(120)
@@ -424,15 +424,15 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "round_trip_files: the same with files, pipes and events",
             |cluster| {
-                travel(cluster, "f1_files", &[1, 0])?;
-                travel(cluster, "f4_pipes", &[1, 0])?;
-                travel(cluster, "f13_events", &[1, 0])?;
-                travel(cluster, "f1_paths", &[1, 0])?;
-                travel(cluster, "t19_mounts", &[1, 0])?;
-                travel(cluster, "f1_kernel_files", &[1, 0])?;
-                travel(cluster, "f14_pidfd", &[1, 0])?;
-                travel(cluster, "f17_locks", &[1, 0])?;
-                travel(cluster, "f1_owners", &[1, 0])
+                travel(cluster, "regular_files", &[1, 0])?;
+                travel(cluster, "pipe_buffers", &[1, 0])?;
+                travel(cluster, "event_fds", &[1, 0])?;
+                travel(cluster, "path_fds", &[1, 0])?;
+                travel(cluster, "mount_namespace", &[1, 0])?;
+                travel(cluster, "procfs_files", &[1, 0])?;
+                travel(cluster, "process_fds", &[1, 0])?;
+                travel(cluster, "file_locks", &[1, 0])?;
+                travel(cluster, "sigio_owners", &[1, 0])
             },
         )
         .timeout(120)
@@ -456,7 +456,7 @@ fn generated(cluster: &Cluster) -> Result<()> {
             .and_then(|_| workload.finish(cluster.guest(1)))
             .with_context(|| {
                 format!(
-                    "replay a seed with PMIG_SEED=N target/pmig/qemu-tests t2_generated; {command}"
+                    "replay a seed with PMIG_SEED=N target/pmig/qemu-tests random_trees_move; {command}"
                 )
             })?;
     }
@@ -478,7 +478,7 @@ fn confined(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     load_profiles(cluster)?;
     node2.run_ok(&format!("{POLICY} other-rules"))?;
-    let workload = Workload::start(node1, "t17_apparmor")?;
+    let workload = Workload::start(node1, "apparmor_labels")?;
     let noted = agents.pmigctl(
         0,
         &format!("migrate --json --dry-run {} node2", workload.pid),
@@ -522,12 +522,17 @@ ip route add 203.0.113.0/24 via 198.51.100.2";
     prepare_tuns(cluster)?;
     let agents = agents(cluster)?;
     for options in ["own=1", "own=1 kept=1"] {
-        travel_with(cluster, &agents, &format!("f12_tun.py {options}"), &[1, 0])
-            .context(options)?;
+        travel_with(
+            cluster,
+            &agents,
+            &format!("tun_device.py {options}"),
+            &[1, 0],
+        )
+        .context(options)?;
     }
     let node1 = cluster.guest(0);
     node1.run_ok(MAKE)?;
-    let workload = Workload::start(node1, "f12_tun.py kept=1")?;
+    let workload = Workload::start(node1, "tun_device.py kept=1")?;
     refuses(&agents, workload.pid, "interface-missing")?;
     cluster.guest(1).run_ok(MAKE)?;
     agents.migrate(0, workload.pid, 1)?;
@@ -555,7 +560,7 @@ fn aborted_late(cluster: &Cluster, command: &str) -> Result<()> {
 fn stopped(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "t4_stopped continued=1")?;
+    let workload = Workload::start(node1, "stopped_process continued=1")?;
     let pid = workload.pid;
     node1.run_ok(&format!("kill -STOP {pid}"))?;
     node1.wait_until(10, &format!("grep -q '^State:.T' /proc/{pid}/status"))?;
@@ -576,9 +581,9 @@ fn stopped(cluster: &Cluster) -> Result<()> {
 
 fn intercepting(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
-    travel(cluster, "t18_dispatch", &[1, 0])?;
+    travel(cluster, "user_dispatch", &[1, 0])?;
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "t18_dispatch")?;
+    let workload = Workload::start(cluster.guest(0), "user_dispatch")?;
     node2.run_ok("sysctl -q -w kernel.syscall_user_dispatch=0")?;
     let result = refuses(&agents, workload.pid, "syscall-user-dispatch");
     node2.run_ok("sysctl -q -w kernel.syscall_user_dispatch=1")?;
@@ -590,7 +595,7 @@ fn intercepting(cluster: &Cluster) -> Result<()> {
 /// The third guest cannot do what threads have asked for.
 fn unsafe_destination(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "t9_settings speculation=1")?;
+    let workload = Workload::start(cluster.guest(0), "cpu_controls speculation=1")?;
     for (from, to) in [(0, 1), (1, 0)] {
         migrate(cluster, &agents, &workload, from, to)?;
         workload.wait_for_beat(cluster.guest(to))?;
@@ -609,7 +614,7 @@ fn taken_terminals(cluster: &Cluster) -> Result<()> {
     let holder = node2.start(&format!("python3 -c '{HOLD}'"), "/shared/holder.log")?;
     node2.wait_until(30, "test -e /dev/pts/8")?;
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "f16_pty")?;
+    let workload = Workload::start(cluster.guest(0), "pty_pairs")?;
     agents.migrate(0, workload.pid, 1)?;
     ensure!(
         workload.processes(cluster.guest(0))?.is_empty(),

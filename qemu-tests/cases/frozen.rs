@@ -59,7 +59,7 @@ fn unfreezable(cluster: &Cluster) -> Result<()> {
     // Two attempts last for ten seconds at least, and by so much a wait that began anew would end too late.
     let slack = scaled(Duration::from_secs(9)).as_millis();
     let command =
-        format!("t5_blocked_call call=sigtimedwait wait=60000 slack={slack} stuck=/run/stuck");
+        format!("blocked_call call=sigtimedwait wait=60000 slack={slack} stuck=/run/stuck");
     let workload = Workload::start(node1, &command)?;
     node1.run_ok("fsfreeze -f /run/stuck")?;
     node1.wait_until(
@@ -79,7 +79,7 @@ fn unfreezable(cluster: &Cluster) -> Result<()> {
     for (output, text) in [(&output, output.errors()), (&again, again.text())] {
         ensure!(
             output.code == Some(exit::STILL_HERE)
-                && text.contains("(t5_blocked_call) cannot be frozen where it is now"),
+                && text.contains("(blocked_call) cannot be frozen where it is now"),
             "{output}"
         );
     }
@@ -95,7 +95,7 @@ fn killed_while_frozen(cluster: &Cluster) -> Result<()> {
     let node1 = cluster.guest(0);
     // While it is being copied, and when its copy waits for the decision; also by a signal that waits for the thaw.
     for (phase, signal) in [("transfer", "KILL"), ("commit", "KILL"), ("commit", "TERM")] {
-        let workload = Workload::start(node1, "t1_threads")?;
+        let workload = Workload::start(node1, "worker_threads")?;
         with_fault(&agents, 0, &format!("source:{phase}:delay={DELAY}"))?;
         let migration = node1.spawn(&format!(
             "exec {TOOL} migrate --json --timeout 60 {} node2",
@@ -144,7 +144,7 @@ fn touched_while_frozen(cluster: &Cluster) -> Result<()> {
     for touch in ["stop", "continue", "trace"] {
         with_fault(&agents, 0, &format!("source:transfer:delay={DELAY}"))?;
         let continued = u32::from(touch != "trace");
-        let workload = Workload::start(node1, &format!("t4_stopped continued={continued}"))?;
+        let workload = Workload::start(node1, &format!("stopped_process continued={continued}"))?;
         let pid = workload.pid;
         let is_stopped = format!("grep -q '^State:.T' /proc/{pid}/status");
         if touch == "continue" {

@@ -34,9 +34,9 @@ fn of_nobody(cluster: &Cluster, prepared: &str) -> Result<Workload> {
     }
     let script = format!(
         "sh -ec 'chmod 1777 /shared; chmod 666 LOG; echo 0 >/proc/self/oom_score_adj; {prepared}
-        exec setpriv --reuid nobody --regid nogroup --clear-groups {PROGRAMS}/o18_own.py LOG pause=300 foreground=1 $*'"
+        exec setpriv --reuid nobody --regid nogroup --clear-groups {PROGRAMS}/user_files.py LOG pause=300 foreground=1 $*'"
     );
-    Workload::launch(cluster.guest(0), "o18_own", &script)
+    Workload::launch(cluster.guest(0), "user_files", &script)
 }
 
 fn rights(cluster: &Cluster) -> Result<()> {
@@ -165,7 +165,7 @@ fn sandbox(cluster: &Cluster) -> Result<()> {
         install(guest, "")?;
     }
     node2.run_ok_within(60, "systemctl edit --stdin --drop-in sandbox pmig-agent </usr/share/pmig/sandbox.conf && systemctl restart pmig-agent")?;
-    let of_root = Workload::start(node1, "t1_threads")?;
+    let of_root = Workload::start(node1, "worker_threads")?;
     let told = node1.run(&format!("pmigctl migrate {} node2", of_root.pid))?;
     ensure!(
         !told.success() && told.to_string().contains("capability-missing"),

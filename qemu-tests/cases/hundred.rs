@@ -16,12 +16,12 @@ use std::thread;
 /// Programs that check themselves, and how many of each.
 const WORK: [(&str, usize); 7] = [
     ("bench_victim size=1 pulse=0 processes=11", 7),
-    ("m1_anonymous_memory large=1", 3),
-    ("m2_private_file", 3),
-    ("f1_files", 3),
-    ("f3_deleted", 4),
-    ("m3_shared_file", 4),
-    ("f1_devices", 3),
+    ("anon_memory large=1", 3),
+    ("private_mapping", 3),
+    ("regular_files", 3),
+    ("deleted_files", 4),
+    ("shared_mapping", 4),
+    ("memory_devices", 3),
 ];
 
 /// Services of systemd: the name of the unit and of the program, its arguments, and its clients.

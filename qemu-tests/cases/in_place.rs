@@ -45,14 +45,14 @@ fn number(report: &str, key: &str) -> Result<u64> {
 }
 
 fn in_place(cluster: &Cluster, large: u64) -> Result<()> {
-    const PSS: &str = "cat $(pgrep -x x2_in_place | sed 's,.*,/proc/&/smaps_rollup,') 2>/dev/null | awk '/^Pss_Anon/ { sum += $2 } END { print sum }'";
+    const PSS: &str = "cat $(pgrep -x shmem_writes | sed 's,.*,/proc/&/smaps_rollup,') 2>/dev/null | awk '/^Pss_Anon/ { sum += $2 } END { print sum }'";
     let agents = agents(cluster)?.by("auto");
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let collapsed = || anyhow::Ok((collapsed_pages(node1)? + collapsed_pages(node2)?) >> 8);
     let before = collapsed()?;
     // An earlier case has left its copy.
-    node2.run_ok("rm -f /dev/shm/x2_in_place")?;
-    let workload = Workload::start(node1, &format!("x2_in_place large={large}"))?;
+    node2.run_ok("rm -f /dev/shm/shmem_writes")?;
+    let workload = Workload::start(node1, &format!("shmem_writes large={large}"))?;
     let hasty = format!(
         "migrate --json --strategy pre-copy --max-downtime 30ms {} node2",
         workload.pid

@@ -12,15 +12,15 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("t17_landlock_domains: shared and nested domains allow and forbid the same, there and back", domains).shares_agents(),
-        Case::new("t17_landlock_paths: a rule needs a path on both hosts, and one for a deleted file allows nothing", paths).shares_agents(),
-        Case::new("t17_landlock_xz: xz, which confines itself, moves and goes on", xz).thorough(),
+        Case::new("landlock_domains_move: shared and nested domains allow and forbid the same, there and back", domains).shares_agents(),
+        Case::new("landlock_rules_need_their_paths: a rule needs a path on both hosts, and one for a deleted file allows nothing", paths).shares_agents(),
+        Case::new("landlocked_xz_moves: xz, which confines itself, moves and goes on", xz).thorough(),
     ]
 }
 
 pub(super) fn domains(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "t17_landlock.py")?;
+    let workload = Workload::start(cluster.guest(0), "landlock_domains.py")?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     let checked = format!("grep -q -e 'CHECKED node2' -e FAIL {}", workload.log);
     cluster.guest(1).wait_until(20, &checked)?;
@@ -36,7 +36,7 @@ fn paths(cluster: &Cluster) -> Result<()> {
     let create =
         format!("mkdir -p {TOP}/directory && cd {TOP} && touch directory/file file deleted");
     source.run_ok(&create)?;
-    let workload = Workload::start(source, &format!("t17_landlock_paths.py top={TOP}"))?;
+    let workload = Workload::start(source, &format!("landlock_paths.py top={TOP}"))?;
     let arguments = format!("{} node2", workload.pid);
 
     // Without dentries, a file handle still leads to the path of a directory, but not to that of a file.

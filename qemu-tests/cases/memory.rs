@@ -18,34 +18,34 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "m8_inherited: what a fork copies and a child changes: guards, keys, policies, filters, CPU time",
-            |cluster| travel(cluster, "m8_inherited", &[1, 0]),
+            "forked_child_keeps_its_changes: what a fork copies and a child changes: guards, keys, policies, filters, CPU time",
+            |cluster| travel(cluster, "forked_memory", &[1, 0]),
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "m8_fork: pages that fork left shared stay shared",
+            "cow_pages_stay_shared: pages that fork left shared stay shared",
             shared_by_fork,
         )
         .timeout(240).thorough(),
-        Case::new("m1_swapped: memory that is swapped out", swapped).thorough(),
+        Case::new("swapped_memory_moves: memory that is swapped out", swapped).thorough(),
         Case::new(
-            "m7_hugetlb: huge pages of every protection, and back",
-            |cluster| huge_pages(cluster, 2048, 7, "m7_hugetlb", &[1, 0, 1]),
+            "private_hugetlb_moves: huge pages of every protection, and back",
+            |cluster| huge_pages(cluster, 2048, 7, "hugetlb_private", &[1, 0, 1]),
         ).shares_agents(),
         Case::new(
-            "m7_shared_hugetlb: huge pages of several processes, in files and segments, and back",
-            |cluster| huge_pages(cluster, 2048, 13, "m7_shared_hugetlb", &[1, 0]),
+            "shared_hugetlb_moves: huge pages of several processes, in files and segments, and back",
+            |cluster| huge_pages(cluster, 2048, 13, "hugetlb_shared", &[1, 0]),
         ).thorough(),
-        Case::new("m7_hugetlb_gigantic: a page of 1 GiB, private and shared", |cluster| {
-            travel(cluster, "m7_shared_hugetlb shift=30 alone=1", &[1])?;
-            huge_pages(cluster, 1 << 20, 1, "m7_hugetlb shift=30 alone=1", &[1])
+        Case::new("gigantic_pages_move: a page of 1 GiB, private and shared", |cluster| {
+            travel(cluster, "hugetlb_shared shift=30 alone=1", &[1])?;
+            huge_pages(cluster, 1 << 20, 1, "hugetlb_private shift=30 alone=1", &[1])
         })
         .memory_mib(5120)
         // Later so much memory in one piece may not be found.
         .append("hugepagesz=1G hugepages=1")
         .timeout(180).thorough(),
         Case::new(
-            "m9_nodes: policies that name two nodes outlast a host with one, unless they need the other",
+            "numa_policies_survive_fewer_nodes: policies that name two nodes outlast a host with one, unless they need the other",
             two_nodes,
         )
         .guests(3)
@@ -54,7 +54,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "round_trip_memory: the same with guards, keys, policies and settings",
             |cluster| {
-                for workload in ["m9_guards", "m9_keys", "m9_numa", "m9_settings"] {
+                for workload in ["guard_regions", "protection_keys", "numa_policies", "mm_settings"] {
                     travel(cluster, workload, &[1, 0])?;
                 }
                 Ok(())
@@ -82,7 +82,10 @@ fn memory_of(workload: &Workload, guest: &Guest) -> Result<u64> {
 fn shared_by_fork(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "t2_tree workers=50 megabytes=32 quiet=1 pause=100")?;
+    let workload = Workload::start(
+        node1,
+        "process_tree workers=50 megabytes=32 quiet=1 pause=100",
+    )?;
     let before = memory_of(&workload, node1)?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     let after = memory_of(&workload, node2)?;
@@ -115,7 +118,7 @@ fn swapped(cluster: &Cluster) -> Result<()> {
     node1.run_ok(
         "modprobe zram && echo 128M >/sys/block/zram0/disksize && mkswap /dev/zram0 && swapon /dev/zram0",
     )?;
-    let workload = Workload::start(node1, "m1_anonymous_memory large=16")?;
+    let workload = Workload::start(node1, "anon_memory large=16")?;
     let pid = workload.pid;
     // Stopped, so that it does not fetch its memory back before it is frozen.
     node1.run_ok(&format!("kill -STOP {pid}"))?;
@@ -167,7 +170,7 @@ print(\"READY\", os.getpid(), flush=True); signal.pause()' LOG";
 fn two_nodes(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m9_numa two=1")?;
+    let workload = Workload::start(node1, "numa_policies two=1")?;
     let output = agents.pmigctl(0, &format!("migrate --json {} node3", workload.pid))?;
     let all = format!("{}{}", output.text(), output.errors());
     ensure!(
@@ -192,7 +195,7 @@ fn two_nodes(cluster: &Cluster) -> Result<()> {
     }
     cluster.guest(1).run_ok(&format!("kill {}", workload.pid))?;
     // One that names the first node only can be moved there.
-    travel_with(cluster, &agents, "m9_numa", &[2, 1])
+    travel_with(cluster, &agents, "numa_policies", &[2, 1])
 }
 
 /// Sets aside as many huge pages of a size as there shall be. Memory in one piece may have to be made first, and who is just

@@ -16,23 +16,23 @@ const CASES: &[&str] = &[
     // Memory, and each strategy.
     "strategies_keep_memory:",
     // Tasks.
-    "t1_threads:",
-    "t2_tree: parents",
-    "t4_signals: actions",
-    "t6_timers:",
-    "t9_registers: all",
+    "threads_lose_no_work:",
+    "tree_keeps_its_relations: parents",
+    "signal_state_moves: actions",
+    "timers_lose_no_expiration:",
+    "registers_move: all",
     // Confinement.
-    "t17_credentials: another user",
+    "credentials_move: another user",
     // Files and IPC.
-    "f2_missing:",
-    "f6_unix:",
-    "f13_events:",
+    "missing_files_are_copied:",
+    "unix_sockets_keep_their_queues:",
+    "event_fds_lose_no_event:",
     // TCP.
-    "f7_queue:",
+    "accept_queue_moves:",
     // Ties.
     "home_exit_status:",
     // Checkpoints.
-    "checkpoint_keeps_state: f13_events",
+    "checkpoint_keeps_state: event_fds",
     // Refusals, and exactly one copy.
     "explain names all obstacles",
     "one_copy_after_a_fault: one fault in each phase of the destination",

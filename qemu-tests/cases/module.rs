@@ -96,7 +96,7 @@ fn other_kernel(cluster: &Cluster) -> Result<()> {
 fn in_use(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "t1_threads")?;
+    let workload = Workload::start(node1, "worker_threads")?;
     // An agent that does nothing is no reason to stay.
     agents.unload(1)?;
     agents.load(1)?;
@@ -121,7 +121,7 @@ fn in_use(cluster: &Cluster) -> Result<()> {
 fn stopped_meanwhile(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "t4_stopped continued=2")?;
+    let workload = Workload::start(node1, "stopped_process continued=2")?;
     let pid = workload.pid;
     let stop = || -> Result<()> {
         node1.run_ok(&format!("kill -STOP {pid}"))?;

@@ -19,22 +19,22 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f18_mqueue: POSIX message queues with their messages, calls that wait, who is told, there and back",
-            |cluster| QUEUES.there_and_back(cluster, "f18_mqueue"),
+            "mqueues_keep_their_messages: POSIX message queues with their messages, calls that wait, who is told, there and back",
+            |cluster| QUEUES.there_and_back(cluster, "posix_mqueues"),
         )
         .timeout(120).shares_agents(),
         Case::new(
-            "f18_abort: nothing is left of message queues when a migration is called off",
+            "abort_leaves_no_mqueues: nothing is left of message queues when a migration is called off",
             called_off,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f18_agents_die: nothing is left of message queues, and they come once, when agents die",
-            |cluster| QUEUES.agents_die(cluster, "f18_mqueue"),
+            "mqueues_survive_agent_crashes: nothing is left of message queues, and they come once, when agents die",
+            |cluster| QUEUES.agents_die(cluster, "posix_mqueues"),
         )
         .timeout(240).thorough(),
         Case::new(
-            "f18_refused: message queues that cannot be moved, and names that are taken, are refused by name",
+            "immovable_mqueues_are_refused: message queues that cannot be moved, and names that are taken, are refused by name",
             refused,
         )
         .timeout(180).thorough(),
@@ -46,7 +46,7 @@ const QUEUES: Objects = Objects("ls -b /dev/mqueue");
 fn called_off(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "f18_mqueue")?;
+    let workload = Workload::start(node1, "posix_mqueues")?;
     let before = QUEUES.of(node1)?;
     ensure!(!before.is_empty(), "there are no queues");
     with_fault(&agents, 1, "destination:rebuild:end:error")?;
@@ -69,7 +69,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
     by_name(cluster, Some("mqueue"))?;
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "f18_mqueue")?;
+    let workload = Workload::start(node1, "posix_mqueues")?;
     let queue = format!("/dev/mqueue/pmig-f18-{}", workload.pid);
     let outside = node1.run_ok(&format!(
         "sleep 1000 <{queue} >/dev/null 2>&1 &

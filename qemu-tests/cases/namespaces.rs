@@ -19,49 +19,49 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t19_mounts: what a service sees: private files, read-only and hidden directories, there and back",
+            "mount_namespace_moves: what a service sees: private files, read-only and hidden directories, there and back",
             mounts,
         ).shares_agents(),
         Case::new(
-            "t19_namespaces: a name for the host and a user namespace as services have them, there and back",
-            |cluster| travel(cluster, "t19_namespaces", &[1, 0]),
+            "uts_and_user_namespaces_move: a name for the host and a user namespace as services have them, there and back",
+            |cluster| travel(cluster, "uts_and_userns", &[1, 0]),
         ).shares_agents(),
         Case::new(
-            "t19_spaces: children that see other mounts than their parent, and another name of the host, there and back",
-            |cluster| travel(cluster, "t19_spaces.py", &[1, 0]),
+            "children_keep_their_namespaces: children that see other mounts than their parent, and another name of the host, there and back",
+            |cluster| travel(cluster, "child_namespaces.py", &[1, 0]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_nested: PID namespaces within each other, and who makes processes in another one than its own, there and back",
-            |cluster| travel(cluster, "t19_nested.py", &[1, 0]),
+            "nested_pid_namespaces_move: PID namespaces within each other, and who makes processes in another one than its own, there and back",
+            |cluster| travel(cluster, "nested_pidns.py", &[1, 0]),
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "t19_unshared: unshare, which waits for the first process of a PID namespace and sees its procfs, there and back",
+            "unshare_moves_with_its_pid_namespace: unshare, which waits for the first process of a PID namespace and sees its procfs, there and back",
             unshared,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_ipc: an IPC namespace of its own with all that is in it, there and back",
+            "ipc_namespace_moves: an IPC namespace of its own with all that is in it, there and back",
             own_ipc,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_network: a network of its own that leads nowhere, with what is connected inside it, there and back",
+            "isolated_netns_moves: a network of its own that leads nowhere, with what is connected inside it, there and back",
             own_network,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_network: routes and rules in such a network move along; what would be lost is named",
+            "isolated_netns_moves: routes and rules in such a network move along; what would be lost is named",
             altered_network,
         ).thorough(),
         Case::new(
-            "t19_pids: the init of a PID namespace with all that is in it, there and back",
+            "pid_namespace_moves: the init of a PID namespace with all that is in it, there and back",
             own_pids,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_mounts: a service whose PID is taken sees the same, and moves on",
+            "mount_namespace_moves: a service whose PID is taken sees the same, and moves on",
             mounts_inside,
         )
         .timeout(120).thorough(),
@@ -78,7 +78,7 @@ fn mounts(cluster: &Cluster) -> Result<()> {
         })
     };
     let before = mounted()?;
-    travel(cluster, "t19_mounts", &[1, 0])?;
+    travel(cluster, "mount_namespace", &[1, 0])?;
     let after = mounted()?;
     ensure!(before == after, "{after:#?}");
     Ok(())
@@ -94,8 +94,13 @@ fn own_ipc(cluster: &Cluster) -> Result<()> {
         guest.run_ok(LIST)
     };
     let before = guests.iter().map(make).collect::<Result<Vec<String>>>()?;
-    travel(cluster, "t19_ipc own_ipc=1", &[1, 0])?;
-    for command in ["m5_shm", "m5_sem", "m5_msg", "f18_mqueue"] {
+    travel(cluster, "ipc_namespace own_ipc=1", &[1, 0])?;
+    for command in [
+        "sysv_segments",
+        "sysv_semaphores",
+        "sysv_messages",
+        "posix_mqueues",
+    ] {
         travel(cluster, &format!("{command} own_ipc=1"), &[1, 0])?;
     }
     for (guest, before) in guests.iter().zip(before) {
@@ -117,8 +122,8 @@ time.sleep(600)'";
         others.push((guest, guest.start(NAMED, "/tmp/named.log")?));
     }
     // That of the agents.
-    travel(cluster, "t19_network port=7788", &[1, 0])?;
-    travel(cluster, "t19_network up=0", &[1, 0])?;
+    travel(cluster, "net_namespace port=7788", &[1, 0])?;
+    travel(cluster, "net_namespace up=0", &[1, 0])?;
     for (guest, pid) in others {
         guest.run_ok(&format!("kill {pid}"))?;
     }
@@ -133,9 +138,9 @@ fn travel_as_init(cluster: &Cluster, command: &str) -> Result<()> {
 
 /// `unshare` is what is named.
 fn unshared(cluster: &Cluster) -> Result<()> {
-    const COMMAND: &str = "unshare --pid --fork --mount-proc python3 /pmig/workloads/t19_unshared.py LOG foreground=1";
+    const COMMAND: &str = "unshare --pid --fork --mount-proc python3 /pmig/workloads/unshared_pidns.py LOG foreground=1";
     let node1 = cluster.guest(0);
-    let mut workload = Workload::launch(node1, "t19_unshared.py", COMMAND)?;
+    let mut workload = Workload::launch(node1, "unshared_pidns.py", COMMAND)?;
     // What it says is its PID inside.
     workload.pid = *workload.processes(node1)?.first().context("it is there")?;
     there_and_back(cluster, workload)
@@ -160,7 +165,7 @@ fn there_and_back(cluster: &Cluster, mut workload: Workload) -> Result<()> {
 fn own_pids(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "t19_pids own_pids=1")?;
+    let workload = Workload::start(node1, "pid_namespace own_pids=1")?;
     let enter = format!("nsenter --pid --target {} sleep 600", workload.pid);
     let guest = node1.start(&enter, "/tmp/inside.log")?;
     let inside = format!("/proc/{guest}/task/{guest}/children");
@@ -175,7 +180,7 @@ fn own_pids(cluster: &Cluster) -> Result<()> {
     agents.migrate(0, workload.pid, 1)?;
     workload.finish(cluster.guest(1))?;
     let trees = "generated first=1 count=10";
-    for command in ["t19_pids", "t2_reaper", trees] {
+    for command in ["pid_namespace", "child_subreaper", trees] {
         travel_as_init(cluster, command).context(command)?;
     }
     Ok(())
@@ -202,7 +207,7 @@ fn altered_network(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     // It must send nothing: a device drops packets while it gets another qdisc (dev_deactivate(), net/sched/sch_generic.c).
-    let workload = Workload::start(node1, "t19_network up=0")?;
+    let workload = Workload::start(node1, "net_namespace up=0")?;
     let inside = |guest: &Guest, command: &str| {
         let inside = format!("nsenter --net --target {} {command}", workload.pid);
         guest.run_ok(&inside)
@@ -231,7 +236,7 @@ fn altered_network(cluster: &Cluster) -> Result<()> {
 fn mounts_inside(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "t19_mounts")?;
+    let workload = Workload::start(node1, "mount_namespace")?;
     take_pid(node2, workload.pid)?;
     agents.migrate(0, workload.pid, 1)?;
     workload.wait_for_beat(node2)?;

@@ -25,40 +25,40 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t19_bridge: a server in a network of its own, with its device, addresses and routes, moves to and fro while clients use it",
+            "bridged_netns_moves_or_is_refused: a server in a network of its own, with its device, addresses and routes, moves to and fro while clients use it",
             bridge,
         )
         .timeout(300).thorough(),
         Case::new(
-            "t19_bridge: the same with a bridge of its own, which has the addresses",
+            "bridged_netns_moves_or_is_refused: the same with a bridge of its own, which has the addresses",
             inner_bridge,
         )
         .timeout(300).thorough(),
         Case::new(
-            "t19_bridge: clients hear nothing of migrations that fail, and nothing is left of them",
+            "bridged_netns_moves_or_is_refused: clients hear nothing of migrations that fail, and nothing is left of them",
             failures,
         )
         .timeout(300).thorough(),
         Case::new(
-            "t19_bridge: a bridge that has changed meanwhile gives the processes back",
+            "bridged_netns_moves_or_is_refused: a bridge that has changed meanwhile gives the processes back",
             changed,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t19_macvlan: a server in a network of its own that uses an interface of its host, to and fro while clients use it",
+            "macvlan_netns_moves: a server in a network of its own that uses an interface of its host, to and fro while clients use it",
             macvlan,
         )
         .timeout(300).thorough(),
         Case::new(
-            "t19_bridge: who hears a group on a device of such a network still does",
+            "bridged_netns_moves_or_is_refused: who hears a group on a device of such a network still does",
             group,
         ).thorough(),
         Case::new(
-            "t19_bridge: without the bridge the destination is refused by name",
+            "bridged_netns_moves_or_is_refused: without the bridge the destination is refused by name",
             no_bridge,
         ).thorough(),
         Case::new(
-            "t19_bridge: connections that only the first host routes are refused by name",
+            "bridged_netns_moves_or_is_refused: connections that only the first host routes are refused by name",
             routed,
         ).thorough(),
     ]
@@ -176,7 +176,7 @@ ip link set box0 master br0 up";
     let with = |interface: &str| BOX.replace(PAIR, &SINGLE.replace("eth0", interface));
     node1.run_ok(&format!("ip link add own0 type dummy\n{}", with("own0")))?;
     let agents = agents(cluster)?;
-    let workload = Workload::start(node1, "t1_threads network=/run/netns/box")?;
+    let workload = Workload::start(node1, "worker_threads network=/run/netns/box")?;
     refuses(&agents, workload.pid, "interface-missing")?;
     workload.finish(node1)?;
     drop(agents);
@@ -270,7 +270,7 @@ fn no_bridge(cluster: &Cluster) -> Result<()> {
     build_bridge(node1)?;
     node1.run_ok(BOX)?;
     let agents = agents(cluster)?;
-    let workload = Workload::start(node1, "t1_threads network=/run/netns/box")?;
+    let workload = Workload::start(node1, "worker_threads network=/run/netns/box")?;
     refuses(&agents, workload.pid, "bridge-missing")?;
     workload.wait_for_beat(node1)?;
     workload.finish(node1)?;

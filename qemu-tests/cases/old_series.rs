@@ -15,9 +15,9 @@ const MIN_LEFT: Feature = ("min_left of io_uring buffer rings", (7, 0));
 
 /// The beginnings of their names.
 const CASES: &[(&str, Feature)] = &[
-    ("m9_guards:", GUARD_REGIONS),
-    ("m9_settings_advised:", THP_IF_ADVISED),
-    ("f19_provided:", MIN_LEFT),
+    ("guard_regions_move:", GUARD_REGIONS),
+    ("advised_only_thp_moves:", THP_IF_ADVISED),
+    ("io_uring_keeps_provided_buffers:", MIN_LEFT),
 ];
 
 /// Marks those cases. Fails if an entry names none.

@@ -32,7 +32,7 @@ pub(crate) fn cases() -> Vec<Case> {
 fn cancelled(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node1, "anon_memory large=4")?;
     for (host, phase, delay, end) in [
         (0, "transfer", 60_000, 0),
         (1, "transfer", 60_000, 0),
@@ -75,8 +75,8 @@ fn undrained(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
     let (goes, stays) = (
-        Workload::start(node1, "t1_threads")?,
-        Workload::start(node1, "f4_pipes")?,
+        Workload::start(node1, "worker_threads")?,
+        Workload::start(node1, "pipe_buffers")?,
     );
     configure(node1, "nodes = ['node2']")?;
     let drained = agents.pmigctl(0, &format!("drain --except {}", stays.pid))?;
@@ -111,7 +111,7 @@ fn undrained(cluster: &Cluster) -> Result<()> {
 fn arrival(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node1, "anon_memory large=4")?;
     let pid = workload.pid;
     let ask = |words: &str| -> Result<Value> {
         Ok(serde_json::from_str(

@@ -61,7 +61,10 @@ fn migrate_changing(
 
 fn changes(cluster: &Cluster, threads: u32, kept: u32) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), &format!("x10_prebuilt threads={threads}"))?;
+    let workload = Workload::start(
+        cluster.guest(0),
+        &format!("changing_tree threads={threads}"),
+    )?;
     let pid = workload.pid.to_string();
     let log = migrate_changing((cluster, &agents), &workload, &pid, &pid)?;
     ensure!(log.contains(&format!("prebuilt=8 kept={kept}")), "{log}");
@@ -106,9 +109,9 @@ fn container(cluster: &Cluster) -> Result<()> {
     for (opens_pty, kept) in [(false, 6), (true, 0)] {
         let start = format!(
             "bash -c 'echo LOG >/shared/log-name; podman run --detach --name tree --network none --volume /usr:/usr:ro \
-                --volume /pmig:/pmig:ro --volume /shared:/shared localhost/empty /usr/bin/python3 /shared/init.py {PROGRAMS}/x10_prebuilt {opens_pty}'"
+                --volume /pmig:/pmig:ro --volume /shared:/shared localhost/empty /usr/bin/python3 /shared/init.py {PROGRAMS}/changing_tree {opens_pty}'"
         );
-        let workload = Workload::launch(node1, "x10_prebuilt", &start)?;
+        let workload = Workload::launch(node1, "changing_tree", &start)?;
         let init = node1.run_ok_within(60, "podman inspect --format '{{.State.Pid}}' tree")?;
         let pids = format!("{init} {}", node1.run_ok(&format!("pgrep -P {init}"))?);
         let log = migrate_changing((cluster, &agents), &workload, "container:tree", &pids)?;
@@ -124,7 +127,7 @@ fn container(cluster: &Cluster) -> Result<()> {
 
 fn churn(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "x11_churn")?;
+    let workload = Workload::start(cluster.guest(0), "state_churn")?;
     let (mut here, mut pid) = (0, u64::from(workload.pid));
     for turn in 0..rounds(200) {
         let strategy = if turn % 3 == 2 {
@@ -153,7 +156,7 @@ fn churn(cluster: &Cluster) -> Result<()> {
     cluster.in_each_guest(|index, guest| {
         let log = agents.log(index)?;
         ensure!(log.contains("prebuilt="), "nothing was prebuilt: {log}");
-        guest.wait_until(30, "! pgrep -x 'pmig-vessel|x11_churn'")
+        guest.wait_until(30, "! pgrep -x 'pmig-vessel|state_churn'")
     })?;
     Ok(())
 }

@@ -24,12 +24,12 @@ const HEADING: &str = "## What a moved process can notice";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t17_probe: what a program learns about itself differs in what is listed, after one move",
+            "only_listed_state_differs: what a program learns about itself differs in what is listed, after one move",
             |cluster| probe(cluster, &[1]),
         )
         .timeout(120).one_kernel().shares_agents(),
         Case::new(
-            "t17_probe_there_and_back: the same when it is back where it came from",
+            "only_listed_state_differs_after_a_round_trip: the same when it is back where it came from",
             |cluster| probe(cluster, &[1, 0]),
         )
         .timeout(120).one_kernel().thorough(),

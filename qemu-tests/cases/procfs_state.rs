@@ -51,11 +51,11 @@ type Walk = BTreeMap<String, BTreeMap<String, String>>;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t17_procfs_walk: all below /proc/PID is as it was, with login UIDs and a named cgroup hierarchy",
+            "procfs_reads_the_same: all below /proc/PID is as it was, with login UIDs and a named cgroup hierarchy",
             |cluster| with_hierarchy(cluster, everything),
         ).one_kernel().shares_agents(),
         Case::new(
-            "t17_procfs_notes: a user gets no other's login UID or cgroup, and what stays behind is named",
+            "users_gain_no_loginuid_or_cgroup: a user gets no other's login UID or cgroup, and what stays behind is named",
             |cluster| with_hierarchy(cluster, notes),
         ).shares_agents(),
     ]
@@ -147,7 +147,7 @@ fn compare(before: &Walk, after: &Walk) -> Result<()> {
 fn everything(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (source, destination) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(source, &format!("t17_procfs.py cgroups={CGROUPS}"))?;
+    let workload = Workload::start(source, &format!("procfs_settings.py cgroups={CGROUPS}"))?;
     let pid = workload.pid;
     let before = walk(source, pid)?;
     let own = before.get(&format!("/proc/{pid}")).context("no process")?;

@@ -56,7 +56,7 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| by_name(cluster, Some(ONLY_FROZEN)),
         ).thorough(),
         Case::new(
-            "f12_moments: what cannot be moved and is there for a moment keeps a program for no longer",
+            "fleeting_obstacles_are_outwaited: what cannot be moved and is there for a moment keeps a program for no longer",
             moments,
         ).thorough(),
         Case::new("a traced process is refused by name", traced).thorough(),
@@ -91,8 +91,8 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new(
             "a destination with too few huge pages is refused",
             |cluster| {
-                few_huge_pages(cluster, "m7_hugetlb", 7)?;
-                few_huge_pages(cluster, "m7_shared_hugetlb", 13)
+                few_huge_pages(cluster, "hugetlb_private", 7)?;
+                few_huge_pages(cluster, "hugetlb_shared", 13)
             },
         ).thorough(),
         Case::new(
@@ -245,7 +245,7 @@ fn few_huge_pages(cluster: &Cluster, program: &str, count: u32) -> Result<()> {
 
 fn moments(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "f12_moments.py pause=10")?;
+    let workload = Workload::start(cluster.guest(0), "fleeting_socket.py pause=10")?;
     let mut place = 0;
     for _ in 0..rounds(100).max(12) {
         let there = 1 - place;
@@ -270,7 +270,7 @@ fn moments(cluster: &Cluster) -> Result<()> {
 fn traced(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node1, "anon_memory large=4")?;
     let mut strace = node1.spawn(&format!("exec strace -f -o /tmp/trace -p {}", workload.pid))?;
     node1.wait_until(
         10,
@@ -291,7 +291,7 @@ fn traced(cluster: &Cluster) -> Result<()> {
 fn bad_input(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node1, "anon_memory large=4")?;
     let pid = workload.pid;
     // The agent itself is pmig too.
     let agent = node1.run_ok("pgrep -o -f '^[/]pmig/pmigctl agent'")?;
@@ -386,7 +386,7 @@ while True:
 fn strange_peers(cluster: &Cluster) -> Result<()> {
     let agents = cluster.with_insecure_agents()?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "t1_threads")?;
+    let workload = Workload::start(node1, "worker_threads")?;
     agents.stop(1)?;
     for (kind, word) in [("version", "version"), ("text", "protocol")] {
         let peer = node2
@@ -412,7 +412,7 @@ fn strange_peers(cluster: &Cluster) -> Result<()> {
 fn movable(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "t4_signals")?;
+    let workload = Workload::start(node1, "signal_state")?;
     let stat = format!("cat /proc/{0}/maps /proc/{0}/stat | md5sum", workload.pid);
     let _ = node1.run_ok(&stat)?;
     for _ in 0..20 {
@@ -460,7 +460,7 @@ fn with_local_file(cluster: &Cluster, spoil: &str, code: &str) -> Result<()> {
     let make = "seq 100000 >/root/local; touch -d '2026-01-02 03:04:05' /root/local";
     node1.run_ok(make)?;
     node2.run_ok(&format!("{make}; {spoil}"))?;
-    let workload = Workload::start(node1, "f1_files local=/root/local")?;
+    let workload = Workload::start(node1, "regular_files local=/root/local")?;
     let output = agents.pmigctl(
         0,
         &format!("migrate --json --home=never {} node2", workload.pid),
@@ -512,7 +512,12 @@ pub(crate) fn take_pid(guest: &Guest, pid: u32) -> Result<()> {
 fn taken_pid(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    for command in ["m1_vdso_and_auxv", "t1_threads", "t4_signals", "t7_clocks"] {
+    for command in [
+        "vdso_and_auxv",
+        "worker_threads",
+        "signal_state",
+        "steady_clocks",
+    ] {
         // The number, and with threads some of theirs, is somebody else's in node2.
         let workload = Workload::start(node1, command)?;
         let pid = workload.pid;
@@ -550,7 +555,7 @@ fn fewer_features(cluster: &Cluster) -> Result<()> {
     {
         return qemu_tests::case::skip("this machine cannot give the two guests different CPUs");
     }
-    let workload = Workload::start(node1, "t9_registers")?;
+    let workload = Workload::start(node1, "cpu_registers")?;
     let output = agents.pmigctl(0, &format!("migrate --json {} node2", workload.pid))?;
     ensure!(
         output.code == Some(exit::NOT_MOVABLE),

@@ -85,7 +85,12 @@ fn restore_on_the_first(cluster: &Cluster) -> Result<()> {
     agents.start(0)?;
     let version = format!("{TOOL} --version");
     ensure!(from.run_ok(&version)? != to.run_ok(&version)?);
-    for program in ["t9_registers", "t2_tree", "t6_timers", "f13_events"] {
+    for program in [
+        "cpu_registers",
+        "process_tree",
+        "interval_timers",
+        "event_fds",
+    ] {
         let workload = Workload::start(from, program)?;
         let file = format!("/shared/{program}.pmig");
         from.run_ok(&format!("{TOOL} checkpoint --stop {} {file}", workload.pid))?;
@@ -102,7 +107,7 @@ fn dkms(cluster: &Cluster) -> Result<()> {
         return skip("DKMS has not built it");
     }
     node2.run_ok("insmod /pmig/dkms/pmig.ko*")?;
-    travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])
+    travel_with(cluster, &agents(cluster)?, "process_tree", &[1, 0])
 }
 
 /// Follows docs/kernels.md.
@@ -133,7 +138,7 @@ fn secure_boot(cluster: &Cluster) -> Result<()> {
         )
     })?;
     node2.run_ok("modprobe pmig && dmesg | grep -q 'Secure boot enabled'")?;
-    travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])
+    travel_with(cluster, &agents(cluster)?, "process_tree", &[1, 0])
 }
 
 /// Answers MokManager.

@@ -17,31 +17,31 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f19_rings: io_uring at rest, with what waits in it, there and back",
+            "idle_io_uring_moves: io_uring at rest, with what waits in it, there and back",
             rings,
         ).shares_agents(),
         Case::new(
-            "f19_registered: io_uring for one thread, with registered buffers, files and eventfd, there and back",
-            |cluster| travel(cluster, "f19_registered", &[1, 0]),
+            "io_uring_keeps_registered_resources: io_uring for one thread, with registered buffers, files and eventfd, there and back",
+            |cluster| travel(cluster, "uring_resources", &[1, 0]),
         ).thorough(),
         Case::new(
-            "f19_executes: programs that execute others while requests to io_uring are under way, there and back",
-            |cluster| travel(cluster, "f19_executes", &[1, 0, 1, 0, 1, 0]),
+            "io_uring_moves_amid_execs: programs that execute others while requests to io_uring are under way, there and back",
+            |cluster| travel(cluster, "uring_exec", &[1, 0, 1, 0, 1, 0]),
         ).thorough(),
         Case::new(
-            "f19_provided: io_uring that chooses buffers, from rings and a list, there and back",
-            |cluster| travel(cluster, "f19_provided", &[1, 0]),
+            "io_uring_keeps_provided_buffers: io_uring that chooses buffers, from rings and a list, there and back",
+            |cluster| travel(cluster, "uring_buffers", &[1, 0]),
         ).thorough(),
         Case::new(
-            "f19_polled: io_uring with threads of the kernel, in memory of the program, and with credentials, there and back",
-            |cluster| travel(cluster, "f19_polled", &[1, 0]),
+            "io_uring_keeps_sqpoll: io_uring with threads of the kernel, in memory of the program, and with credentials, there and back",
+            |cluster| travel(cluster, "uring_sqpoll", &[1, 0]),
         ).thorough(),
         Case::new(
-            "f19_aio: asynchronous I/O of a tree, with results that wait, there and back",
-            |cluster| travel(cluster, "f19_aio", &[1, 0]),
+            "aio_keeps_its_completions: asynchronous I/O of a tree, with results that wait, there and back",
+            |cluster| travel(cluster, "aio_contexts", &[1, 0]),
         ).shares_agents(),
         Case::new(
-            "f19_aio_cpus: asynchronous I/O on hosts with other numbers of CPUs",
+            "aio_survives_another_cpu_count: asynchronous I/O on hosts with other numbers of CPUs",
             other_cpus,
         )
         .most_cpus([2, 16])
@@ -57,7 +57,7 @@ fn rings(cluster: &Cluster) -> Result<()> {
     };
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
-    let workload = match Workload::start(node1, "f19_rings") {
+    let workload = match Workload::start(node1, "uring_idle") {
         Err(error) if error.is::<Unavailable>() => return skip(format!("{error}")),
         other => other?,
     };
@@ -81,7 +81,7 @@ fn rings(cluster: &Cluster) -> Result<()> {
 fn other_cpus(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     for (from, to) in [(0, 1), (1, 0)] {
-        let workload = Workload::start(cluster.guest(from), "f19_aio")?;
+        let workload = Workload::start(cluster.guest(from), "aio_contexts")?;
         migrate(cluster, &agents, &workload, from, to)?;
         workload.wait_for_beat(cluster.guest(to))?;
         migrate(cluster, &agents, &workload, to, from)?;

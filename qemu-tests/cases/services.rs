@@ -21,20 +21,20 @@ use crate::cases::workload::agents;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t20_redis: Debian's redis-server.service moves, and is the same service there",
+            "redis_stays_the_same_service: Debian's redis-server.service moves, and is the same service there",
             moves,
         )
         .systemd()
         .timeout(300).shares_agents(),
         Case::new(
-            "t20_service: redis as Debian has it is a service on the host where it is, whatever fails on the way",
+            "service_stays_a_service: redis as Debian has it is a service on the host where it is, whatever fails on the way",
             whatever_fails,
         )
         .systemd()
         .spoils()
         .timeout(600).thorough(),
         Case::new(
-            "t20_service: the same where its PID is taken, with PIDs of its own, and where it runs already",
+            "service_stays_a_service: the same where its PID is taken, with PIDs of its own, and where it runs already",
             whatever_is_there,
         )
         .systemd()
@@ -42,14 +42,14 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(600)
         .thorough(),
         Case::new(
-            "t20_groups: a service keeps the control groups that it has made, there and back",
+            "service_keeps_its_child_cgroups: a service keeps the control groups that it has made, there and back",
             groups,
         )
         .systemd()
         .spoils()
         .timeout(300).thorough(),
         Case::new(
-            "t20_limits: a control group made by hand, and a scope, with their limits, there and back",
+            "cgroup_limits_move: a control group made by hand, and a scope, with their limits, there and back",
             limits,
         )
         .systemd()

@@ -23,8 +23,8 @@ use crate::cases::workload::Workload;
 
 const PROGRAMS: [&str; 3] = [
     "bench_victim size=8 threads=4 pulse=0 pause=300",
-    "x2_writes large=2 rest=4 sleep=100 pause=500 forks=0",
-    "f4_pipes pause=300",
+    "memory_writes large=2 rest=4 sleep=100 pause=500 forks=0",
+    "pipe_buffers pause=300",
 ];
 
 /// Seconds.

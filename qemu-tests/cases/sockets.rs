@@ -48,55 +48,55 @@ const NEW_SERVICE: &str = "fd77::100";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f8_echo: a server moves to and fro while its clients send and receive",
+            "tcp_connections_move: a server moves to and fro while its clients send and receive",
             echo,
         )
         .timeout(300).thorough(),
-        Case::new("f8_echo_ipv6: the same over IPv6", new_echo)
+        Case::new("tcp_connections_move_over_ipv6: the same over IPv6", new_echo)
             .timeout(300)
             .thorough(),
         Case::new(
-            "f8_aborted: clients hear nothing of migrations that fail when their connections are there",
+            "tcp_survives_an_abort: clients hear nothing of migrations that fail when their connections are there",
             aborted,
         )
         .timeout(300).thorough(),
         Case::new(
-            "f7_queue: connections that wait to be accepted do so elsewhere",
+            "accept_queue_moves: connections that wait to be accepted do so elsewhere",
             queue,
         ).shares_agents(),
         Case::new(
-            "f7_storm: clients that come and go all the time are all served while the server moves",
+            "connection_storm_is_served: clients that come and go all the time are all served while the server moves",
             storm,
         )
         .timeout(300).thorough(),
         Case::new(
-            "f8_homeless: a server whose address the destination does not get stays where it is",
+            "server_without_its_address_is_refused: a server whose address the destination does not get stays where it is",
             homeless,
         )
         .timeout(180).thorough(),
         Case::new(
-            "f8_returned: an address comes back from a destination that has told everybody that it has it",
+            "announced_address_comes_back: an address comes back from a destination that has told everybody that it has it",
             returned,
         )
         .timeout(300).thorough(),
         Case::new(
-            "f8_forwarded: a request that is sent during the freeze is answered without a retransmission",
+            "freeze_needs_no_retransmission: a request that is sent during the freeze is answered without a retransmission",
             forwarded,
         ),
         Case::new(
-            "f8_answer: what a program has sent and closed reaches its client after the address has moved",
+            "closed_connection_delivers_its_data: what a program has sent and closed reaches its client after the address has moved",
             answer,
         ).thorough(),
         Case::new(
-            "f9_forsaken: connections inside a host move whose peers have closed them, there and back",
-            |cluster| travel(cluster, "f9_forsaken", &[1, 0]),
+            "close_wait_connections_move: connections inside a host move whose peers have closed them, there and back",
+            |cluster| travel(cluster, "tcp_close_wait", &[1, 0]),
         ).shares_agents(),
         Case::new(
-            "f9_translated: one whose peer still reads does not, also if the host translates its port",
+            "half_closed_local_connection_is_refused: one whose peer still reads does not, also if the host translates its port",
             translated,
         ).thorough(),
         Case::new(
-            "f8_agents: the address over which the agents talk does not move along",
+            "agent_address_stays: the address over which the agents talk does not move along",
             address_of_agents,
         ).thorough(),
     ]
@@ -257,7 +257,7 @@ fn forwarded(cluster: &Cluster) -> Result<()> {
     give_address(cluster)?;
     let (agents, network) = (agents(cluster)?, cluster.network());
     with_fault(&agents, 0, "source:transfer:delay=3000")?;
-    let workload = Workload::start(cluster.guest(0), &format!("f8_echo address={SERVICE}"))?;
+    let workload = Workload::start(cluster.guest(0), &format!("tcp_echo address={SERVICE}"))?;
     let server: SocketAddr = format!("{SERVICE}:7000").parse()?;
     let mut stream = network.inside(|| connect(server))??;
     let blackhole = |verb: &str| {
@@ -353,7 +353,7 @@ fn homeless(cluster: &Cluster) -> Result<()> {
     give_new_address(cluster)?;
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, &format!("f8_echo address={NEW_SERVICE}"))?;
+    let workload = Workload::start(node1, &format!("tcp_echo address={NEW_SERVICE}"))?;
     fail_at_the_thaw(cluster, &agents, &workload, || {
         // Nobody can be given an address then.
         node2.run_ok("echo 1 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6")
@@ -386,7 +386,7 @@ fn queue(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let network = cluster.network();
     let server: SocketAddr = format!("{SERVICE}:7000").parse()?;
-    let command = format!("f8_echo address={SERVICE} late={CLIENTS}");
+    let command = format!("tcp_echo address={SERVICE} late={CLIENTS}");
     let workload = Workload::start(cluster.guest(0), &command)?;
     // Each sends a part of its words, and every second one ends its stream.
     let connect = |seeds: std::ops::Range<u64>| -> Result<Vec<TcpStream>> {
@@ -453,7 +453,7 @@ fn storm(cluster: &Cluster) -> Result<()> {
     give_address(cluster)?;
     let agents = agents(cluster)?;
     let network = cluster.network();
-    let workload = Workload::start(cluster.guest(0), &format!("f8_echo address={SERVICE}"))?;
+    let workload = Workload::start(cluster.guest(0), &format!("tcp_echo address={SERVICE}"))?;
     let server: SocketAddr = format!("{SERVICE}:7000").parse()?;
     let stop = &AtomicBool::new(false);
     thread::scope(|scope| -> Result<()> {
@@ -521,7 +521,7 @@ pub(crate) fn serve_with(
     journey: Journey<'_>,
 ) -> Result<()> {
     let agents = agents(cluster)?;
-    let command = format!("f8_echo address={address} {options}");
+    let command = format!("tcp_echo address={address} {options}");
     let workload = Workload::start(cluster.guest(0), command.trim_end())?;
     let server = SocketAddr::new(address.parse()?, 7000);
     let stop = AtomicBool::new(false);

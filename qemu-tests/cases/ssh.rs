@@ -69,7 +69,7 @@ fn prepare(cluster: &Cluster) -> Result<()> {
 fn once(cluster: &Cluster) -> Result<()> {
     prepare(cluster)?;
     let _agents = cluster.in_each_guest(|_, guest| agent(guest, ""))?;
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=2")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=2")?;
     let command = format!("{KEY} {TOOL} migrate {} root@node2", workload.pid);
     cluster.guest(0).run_ok(&command)?;
     workload.ensure_only_in(cluster, 1)?;
@@ -94,7 +94,7 @@ fn once(cluster: &Cluster) -> Result<()> {
 fn by_ssh(cluster: &Cluster) -> Result<()> {
     prepare(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node1, "anon_memory large=4")?;
     let pid = workload.pid;
     let migrate = format!("{TOOL} migrate {pid} root@node2");
     let fails = |before: &str, code: i32, text: &str| {

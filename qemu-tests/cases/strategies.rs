@@ -23,18 +23,18 @@ use crate::cases::workload::Workload;
 
 /// Memory of many kinds, and ways to have it.
 const PROGRAMS: [&str; 8] = [
-    "m1_anonymous_memory",
-    "m2_private_file",
-    "m8_inherited",
-    "m9_guards",
-    "f19_registered",
-    "t1_leaderless",
-    "t2_sharing",
+    "anon_memory",
+    "private_mapping",
+    "forked_memory",
+    "guard_regions",
+    "uring_resources",
+    "zombie_leader",
+    "clone_sharing",
     "mixed",
 ];
 
 /// A heap with hundreds of gaps, some of which appear during the pre-copy.
-const FRAGMENTED: &str = "x2_writes large=6 drops=1 rest=2 sleep=20 forks=0";
+const FRAGMENTED: &str = "memory_writes large=6 drops=1 rest=2 sleep=20 forks=0";
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
@@ -46,12 +46,12 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(180),
         Case::new(
             "precopy_misses_no_write: memory that is written to, mapped, moved and forked while it is sent, to and fro",
-            |cluster| by(cluster, "pre-copy", &["x2_writes"], &[1, 0]),
+            |cluster| by(cluster, "pre-copy", &["memory_writes"], &[1, 0]),
         )
         .timeout(300).thorough(),
         Case::new(
             "postcopy_misses_no_write: memory that is written to, mapped, moved and forked while it comes later, to and fro",
-            |cluster| by(cluster, "post-copy", &["x2_writes"], &[1, 0, 1, 0, 1]),
+            |cluster| by(cluster, "post-copy", &["memory_writes"], &[1, 0, 1, 0, 1]),
         )
         .timeout(300).thorough(),
         Case::new(
@@ -61,7 +61,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(300),
         Case::new(
             "hybrid_misses_no_write: the same, and most of it has come before",
-            |cluster| by(cluster, "hybrid", &["x2_writes", "mixed"], &[1, 0]),
+            |cluster| by(cluster, "hybrid", &["memory_writes", "mixed"], &[1, 0]),
         )
         .timeout(300).thorough(),
         Case::new(
@@ -147,7 +147,7 @@ fn interrupted(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     for trouble in ["connections", "source", "destination"] {
-        let workload = Workload::start(node1, "m1_anonymous_memory large=32")?;
+        let workload = Workload::start(node1, "anon_memory large=32")?;
         let pid = workload.pid;
         cluster.limit_link(0, 20)?;
         let begun = agents.log(1)?.len();
@@ -196,7 +196,7 @@ fn cut_off(cluster: &Cluster) -> Result<()> {
     // About a MiB gets through between two cuts.
     let workload = Workload::start(
         node1,
-        &format!("x2_writes large={} forks=0", 20 + 2 * rounds(50)),
+        &format!("memory_writes large={} forks=0", 20 + 2 * rounds(50)),
     )?;
     let pid = workload.pid;
     cluster.limit_link(0, 20)?;
@@ -234,7 +234,7 @@ fn cut_off(cluster: &Cluster) -> Result<()> {
 /// A program is moved on while most of its memory is still where it was.
 fn moved_on(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?.by("post-copy");
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=32")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=32")?;
     cluster.limit_link(0, 50)?;
     let command = format!("migrate --json --strategy post-copy {} node2", workload.pid);
     let first = agents.spawn(0, &command)?;
@@ -297,7 +297,7 @@ fn move_by_all(cluster: &Cluster, workload: &Workload, moves: usize) -> Result<u
 fn hammered(cluster: &Cluster) -> Result<()> {
     let workload = Workload::start(
         cluster.guest(0),
-        "x2_writes large=2 rest=4 sleep=10 pause=100",
+        "memory_writes large=2 rest=4 sleep=10 pause=100",
     )?;
     let moves = if is_thorough() { 500 } else { STRATEGIES.len() };
     let end = move_by_all(cluster, &workload, moves)?;
@@ -306,7 +306,7 @@ fn hammered(cluster: &Cluster) -> Result<()> {
 }
 
 fn lossy(cluster: &Cluster) -> Result<()> {
-    let workload = Workload::start(cluster.guest(0), "x2_writes large=4")?;
+    let workload = Workload::start(cluster.guest(0), "memory_writes large=4")?;
     for index in 0..2 {
         cluster.delay_link(index, 5, 1)?;
     }
@@ -340,13 +340,13 @@ fn streams(cluster: &Cluster) -> Result<()> {
     let moved = agents.pmigctl(0, &command)?;
     ensure!(moved.success(), "{moved}");
     workload.finish(cluster.guest(1))?;
-    travel_with(cluster, &agents, "x2_writes", &[1])
+    travel_with(cluster, &agents, "memory_writes", &[1])
 }
 
 fn soft_dirty(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?.by("pre-copy");
     let node1 = cluster.guest(0);
-    let workload = Workload::start(node1, "x2_writes large=16 rest=4 sleep=20")?;
+    let workload = Workload::start(node1, "memory_writes large=16 rest=4 sleep=20")?;
     node1.run_ok("mv /dev/userfaultfd /dev/away")?;
     let report = migrate(cluster, &agents, &workload, 0, 1);
     node1.run_ok("mv /dev/away /dev/userfaultfd")?;
@@ -361,7 +361,7 @@ const STORE: &str = "flush --store /shared";
 
 fn each_strategy(cluster: &Cluster) -> Result<()> {
     let mut agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "x2_writes large=2 sleep=20")?;
+    let workload = Workload::start(cluster.guest(0), "memory_writes large=2 sleep=20")?;
     let mut here = 0;
     for strategy in STRATEGIES {
         agents = agents.by(strategy);
@@ -377,7 +377,7 @@ fn each_strategy(cluster: &Cluster) -> Result<()> {
 fn flush(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "m1_anonymous_memory large=48")?;
+    let workload = Workload::start(node1, "anon_memory large=48")?;
     for (store, reason) in [
         ("/run/pmig-nowhere", "No such file"),
         // Both have it, each its own.
@@ -399,7 +399,7 @@ fn flush(cluster: &Cluster) -> Result<()> {
     let checked = workload.finish(node2);
     cluster.restore_link(0)?;
     checked?;
-    for program in ["x2_writes", "m8_inherited"] {
+    for program in ["memory_writes", "forked_memory"] {
         travel_with(cluster, &agents, program, &[1])?;
     }
     let left = node1.run_ok("ls /shared | grep ^pmig- || true")?;
@@ -410,7 +410,7 @@ fn flush(cluster: &Cluster) -> Result<()> {
 /// What a program has that writes somewhat faster than the link takes it is nearly all there when it stops.
 fn slow(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?.by("pre-copy");
-    let workload = Workload::start(cluster.guest(0), "x2_writes large=16 rest=2")?;
+    let workload = Workload::start(cluster.guest(0), "memory_writes large=16 rest=2")?;
     cluster.limit_link(0, 50)?;
     let report = migrate(cluster, &agents, &workload, 0, 1)?;
     cluster.limit_link(0, 0)?;
@@ -428,7 +428,7 @@ fn slow(cluster: &Cluster) -> Result<()> {
 fn idle_memory(cluster: &Cluster) -> Result<()> {
     const PAGES: u64 = 48 << 8;
     let mut agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=48")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=48")?;
     let mut downtimes = Vec::new();
     // The other way round there would be less to send the second time.
     for (strategy, from, to) in [("auto", 0, 1), ("stop-and-copy", 1, 0)] {
@@ -460,7 +460,7 @@ fn head_start(cluster: &Cluster) -> Result<()> {
         let text = node1.run_ok("cat /sys/class/net/eth0/statistics/tx_bytes")?;
         Ok(text.trim().parse()?)
     };
-    let workload = Workload::start(node1, "m1_anonymous_memory large=24")?;
+    let workload = Workload::start(node1, "anon_memory large=24")?;
     let command = format!("migrate --strategy pre-copy {} node2", workload.pid);
     let before = sent()?;
     let failed = attempt(&agents, "source:precopy:error", &command)?;
@@ -483,7 +483,7 @@ fn head_start(cluster: &Cluster) -> Result<()> {
         guest.wait_until(30, "cd /sys/fs/cgroup; [ ! -d tight ] || rmdir tight")?;
     }
     // Compression begins and ends within the head start.
-    let workload = Workload::start(node1, "x2_writes large=8 piece=64 sleep=50")?;
+    let workload = Workload::start(node1, "memory_writes large=8 piece=64 sleep=50")?;
     cluster.limit_link(0, 10)?;
     migrate(cluster, &agents, &workload, 0, 1)?;
     cluster.limit_link(0, 0)?;
@@ -530,7 +530,7 @@ while True: signal.pause()";
 /// Over a slow link it would take seconds.
 fn wanted_downtime(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?.by("stop-and-copy");
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=48")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=48")?;
     let command = |downtime: &str| {
         let pid = workload.pid;
         format!("migrate --json --strategy stop-and-copy --max-downtime {downtime} {pid} node2")

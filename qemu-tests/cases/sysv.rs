@@ -19,36 +19,36 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "m5_shm: System V shared memory of two processes, with all that is told of it, there and back",
-            |cluster| OBJECTS.there_and_back(cluster, "m5_shm"),
+            "sysv_segments_move: System V shared memory of two processes, with all that is told of it, there and back",
+            |cluster| OBJECTS.there_and_back(cluster, "sysv_segments"),
         )
         .timeout(120).shares_agents(),
-Case::new("m5_namesake: a segment and other shared memory with the same inode number both keep their contents", |cluster| move_and_check(cluster, "m5_namesake.py")).thorough(),
+Case::new("equal_inode_numbers_mix_no_memory: a segment and other shared memory with the same inode number both keep their contents", |cluster| move_and_check(cluster, "shm_same_inode.py")).thorough(),
         Case::new(
-            "m5_sem: System V semaphores, what is undone at an end, calls that wait, there and back",
-            |cluster| OBJECTS.there_and_back(cluster, "m5_sem"),
-        )
-        .timeout(120).shares_agents(),
-        Case::new(
-            "m5_msg: System V message queues with their messages, calls that wait, there and back",
-            |cluster| OBJECTS.there_and_back(cluster, "m5_msg"),
+            "sysv_semaphores_move: System V semaphores, what is undone at an end, calls that wait, there and back",
+            |cluster| OBJECTS.there_and_back(cluster, "sysv_semaphores"),
         )
         .timeout(120).shares_agents(),
         Case::new(
-            "m5_abort: nothing is left of System V objects when a migration is called off",
+            "sysv_queues_keep_their_messages: System V message queues with their messages, calls that wait, there and back",
+            |cluster| OBJECTS.there_and_back(cluster, "sysv_messages"),
+        )
+        .timeout(120).shares_agents(),
+        Case::new(
+            "abort_leaves_no_sysv_objects: nothing is left of System V objects when a migration is called off",
             called_off,
         )
         .timeout(180).thorough(),
         Case::new(
-            "m5_agents_die: nothing is left of System V objects, and they come once, when agents die",
+            "sysv_objects_survive_agent_crashes: nothing is left of System V objects, and they come once, when agents die",
             |cluster| {
-                OBJECTS.agents_die(cluster, "m5_shm")?;
-                OBJECTS.agents_die(cluster, "m5_sem")
+                OBJECTS.agents_die(cluster, "sysv_segments")?;
+                OBJECTS.agents_die(cluster, "sysv_semaphores")
             },
         )
         .timeout(240).thorough(),
         Case::new(
-            "m5_taken: an identifier that is taken, a limit and an object of nobody are named",
+            "sysv_conflicts_are_refused: an identifier that is taken, a limit and an object of nobody are named",
             taken,
         )
         .timeout(120).thorough(),
@@ -61,7 +61,7 @@ const OBJECTS: Objects =
 fn called_off(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    for command in ["m5_shm", "m5_sem", "m5_msg"] {
+    for command in ["sysv_segments", "sysv_semaphores", "sysv_messages"] {
         let workload = Workload::start(node1, command)?;
         let before = OBJECTS.of(node1)?;
         with_fault(&agents, 1, "destination:rebuild:end:error")?;
@@ -92,7 +92,7 @@ fn called_off(cluster: &Cluster) -> Result<()> {
 fn taken(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    let workload = Workload::start(node1, "m5_shm")?;
+    let workload = Workload::start(node1, "sysv_segments")?;
     let nobodys = node1.run_ok("ipcmk -Q -p 0600 | grep -o '[0-9]*'")?;
     let output = agents.pmigctl(0, &format!("explain --json {}", workload.pid))?;
     ensure!(

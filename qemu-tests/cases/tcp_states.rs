@@ -30,7 +30,7 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![Case::new(
-        "f8_states: connections in every state go on, and no peer notices",
+        "tcp_moves_in_every_state: connections in every state go on, and no peer notices",
         states,
     )
     .timeout(180)
@@ -57,7 +57,7 @@ fn states(cluster: &Cluster) -> Result<()> {
     let (network, node1) = (cluster.network(), cluster.guest(0));
     let server: SocketAddr = format!("{SERVICE}:7000").parse()?;
     let clients = STATES.len() + 1;
-    let command = format!("f8_states address={SERVICE} clients={clients}");
+    let command = format!("tcp_states address={SERVICE} clients={clients}");
     let workload = Workload::start(node1, &command)?;
     let seed = |place: usize, phase: u64| (place as u64 + 1) * 4 + phase;
     let begin = |seed: u64| -> Result<TcpStream> {

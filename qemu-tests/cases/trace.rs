@@ -27,18 +27,18 @@ use crate::cases::workload::PROGRAMS;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t14_trace: tracees that run, sleep, make calls and have stopped, there and back",
-            |cluster| travel(cluster, "t14_trace", &[1, 0, 1]),
+            "tracer_moves_with_its_tracees: tracees that run, sleep, make calls and have stopped, there and back",
+            |cluster| travel(cluster, "ptrace_stops", &[1, 0, 1]),
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "t14_trace_by_thread: a tracer that is not the first thread of its process, there and back",
-            |cluster| travel(cluster, "t14_trace thread=1", &[1, 0]),
+            "tracing_thread_moves: a tracer that is not the first thread of its process, there and back",
+            |cluster| travel(cluster, "ptrace_stops thread=1", &[1, 0]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t14_trace: a tracer hears nothing of a migration that was aborted",
-            |cluster| aborted(cluster, "t14_trace"),
+            "tracer_moves_with_its_tracees: a tracer hears nothing of a migration that was aborted",
+            |cluster| aborted(cluster, "ptrace_stops"),
         )
         .timeout(180).thorough(),
         Case::new(
@@ -51,49 +51,49 @@ pub(crate) fn cases() -> Vec<Case> {
             .append("pmig.guests=traced")
             .timeout(120).thorough(),
         Case::new(
-            "t14_seccomp: a tracer that filters ask about calls, or whose tracees have none in force, there and back",
-            |cluster| travel(cluster, "t14_seccomp", &[1, 0]),
+            "seccomp_tracer_moves: a tracer that filters ask about calls, or whose tracees have none in force, there and back",
+            |cluster| travel(cluster, "ptrace_seccomp", &[1, 0]),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t14_seccomp: filters ask nothing twice when a migration is aborted",
-            |cluster| aborted(cluster, "t14_seccomp"),
+            "seccomp_tracer_moves: filters ask nothing twice when a migration is aborted",
+            |cluster| aborted(cluster, "ptrace_seccomp"),
         )
         .timeout(180).thorough(),
         Case::new(
-            "t14_strace: strace -f of a python program sees every call once, there and back",
+            "strace_sees_every_call_once: strace -f of a python program sees every call once, there and back",
             |cluster| strace(cluster, ""),
         )
         .timeout(240).thorough(),
         Case::new(
-            "t14_strace_seccomp: the same with filters that tell strace of some calls only",
+            "strace_moves_with_seccomp_filters: the same with filters that tell strace of some calls only",
             |cluster| strace(cluster, "--seccomp-bpf -e trace=write,clock_nanosleep,execve"),
         )
         .timeout(240).thorough(),
         Case::new(
-            "t14_killed: a program whose tracer is killed in the middle of a migration goes on, and takes signals",
+            "tracee_outlives_a_killed_tracer: a program whose tracer is killed in the middle of a migration goes on, and takes signals",
             tracer_killed,
         )
         .timeout(180).thorough(),
         Case::new(
-            "t14_trace_chain: a tracer that strace traces itself, there and back",
+            "traced_tracer_moves: a tracer that strace traces itself, there and back",
             chain,
         )
         .timeout(240).thorough(),
         Case::new(
-            "t14_gdb: gdb at its prompt and the program at a breakpoint, there and back",
-            |cluster| travel(cluster, "t14_gdb.py state=stopped", &[1, 0]),
+            "gdb_moves_with_its_inferior: gdb at its prompt and the program at a breakpoint, there and back",
+            |cluster| travel(cluster, "gdb_session.py state=stopped", &[1, 0]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "t14_gdb: gdb that was attached to a program, which runs",
-            |cluster| travel(cluster, "t14_gdb.py state=running attach=1", &[1, 0]),
+            "gdb_moves_with_its_inferior: gdb that was attached to a program, which runs",
+            |cluster| travel(cluster, "gdb_session.py state=running attach=1", &[1, 0]),
         )
         .timeout(300)
         .thorough(),
         Case::new(
-            "t14_gdb: gdb that lets a program pass a breakpoint again and again",
-            |cluster| travel(cluster, "t14_gdb.py state=passing", &[1, 0]),
+            "gdb_moves_with_its_inferior: gdb that lets a program pass a breakpoint again and again",
+            |cluster| travel(cluster, "gdb_session.py state=passing", &[1, 0]),
         )
         .timeout(300).thorough(),
     ]
@@ -132,7 +132,7 @@ fn tracer_killed(cluster: &Cluster) -> Result<()> {
         node1,
         "strace",
         &format!(
-            "strace -f -o LOG.strace python3 {PROGRAMS}/t14_traced.py LOG foreground=1 pause=20"
+            "strace -f -o LOG.strace python3 {PROGRAMS}/straced_job.py LOG foreground=1 pause=20"
         ),
     )?;
     let program = node1.run_ok(&format!("pgrep -o -P {}", workload.pid))?;
@@ -159,7 +159,7 @@ fn strace(cluster: &Cluster, options: &str) -> Result<()> {
     let workload = Workload::launch(
         cluster.guest(0),
         "strace",
-        &format!("strace -f {options} -s 64 -o LOG.strace python3 {PROGRAMS}/t14_traced.py LOG foreground=1 pause=20"),
+        &format!("strace -f {options} -s 64 -o LOG.strace python3 {PROGRAMS}/straced_job.py LOG foreground=1 pause=20"),
     )?;
     for (from, to) in [(0, 1), (1, 0)] {
         workload.wait_for_beat(cluster.guest(from))?;
@@ -193,7 +193,7 @@ fn chain(cluster: &Cluster) -> Result<()> {
     let mut workload = Workload::launch(
         node1,
         "chain",
-        &format!("strace -e trace=wait4,clock_nanosleep -o LOG.strace {PROGRAMS}/t14_trace LOG foreground=1 rounds=2"),
+        &format!("strace -e trace=wait4,clock_nanosleep -o LOG.strace {PROGRAMS}/ptrace_stops LOG foreground=1 rounds=2"),
     )?;
     // What is moved begins with strace.
     let parent = node1.run_ok(&format!("ps -o ppid= {}", workload.pid))?;
@@ -223,12 +223,12 @@ fn forbidden(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let node2 = cluster.guest(1);
     node2.run_ok("sysctl -q -w kernel.yama.ptrace_scope=3")?;
-    let workload = Workload::start(cluster.guest(0), "t14_trace")?;
+    let workload = Workload::start(cluster.guest(0), "ptrace_stops")?;
     refuses(&agents, workload.pid, "trace-forbidden")?;
     workload.wait_for_beat(cluster.guest(0))?;
     workload.finish(cluster.guest(0))?;
     // Others move, although their vessels cannot use `pidfd_getfd`.
-    travel_with(cluster, &agents, "m1_anonymous_memory", &[1])
+    travel_with(cluster, &agents, "anon_memory", &[1])
 }
 
 /// All numbers were seen to be written, in their order, and every call that has begun has ended.

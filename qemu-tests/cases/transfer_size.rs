@@ -190,7 +190,7 @@ fn broken_while_packing(cluster: &Cluster) -> Result<()> {
     for trouble in some_of(&["link", "source", "destination", "user"]) {
         let workload = Workload::start(
             node1,
-            "x2_writes large=16 rest=4 sleep=20 pause=500 piece=256",
+            "memory_writes large=16 rest=4 sleep=20 pause=500 piece=256",
         )?;
         // Whether it pays depends on how fast the processor is, too.
         cluster.limit_link(0, 2)?;
@@ -230,7 +230,7 @@ fn bytes(cluster: &Cluster) -> Result<()> {
         ("bench_victim size=32", 1.0),
         ("bench_victim size=8 processes=9", 9.0),
         // The children have what their parent had when it made them.
-        ("m8_inherited", 9.0),
+        ("forked_memory", 9.0),
     ] {
         let workload = Workload::start(node1, program)?;
         // The share of each in what several have: together that is once.

@@ -22,13 +22,13 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "t20_triggers: a service that would be started again is refused, its hooks run once at its end, the host's daemons stay",
+            "triggered_service_is_refused: a service that would be started again is refused, its hooks run once at its end, the host's daemons stay",
             triggers,
         )
         .systemd()
         .timeout(300).shares_agents(),
         Case::new(
-            "t20_hooks: hooks run once if a move fails, if the job ends during one, and if it fails after one",
+            "service_hooks_run_once: hooks run once if a move fails, if the job ends during one, and if it fails after one",
             |cluster| hooks(cluster, true),
         )
         .thorough()
@@ -41,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .timeout(600),
         Case::new(
-            "t20_user_service: a service that a user's systemd would restart is refused where that does not run",
+            "restarting_user_service_is_refused: a service that a user's systemd would restart is refused where that does not run",
             user_service,
         )
         .thorough()
@@ -63,7 +63,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .spoils()
         .timeout(900),
-        Case::new("f8_leases: only permanent addresses move by themselves", leases).shares_agents(),
+        Case::new("leased_addresses_stay: only permanent addresses move by themselves", leases).shares_agents(),
         Case::new("tls_keys_are_renewed: TLS keys are renewed while memory is sent", rekey).kernels(&[NEWEST_KERNEL]).timeout(240).thorough(),
     ]
 }
@@ -411,7 +411,7 @@ fn rekey(cluster: &Cluster) -> Result<()> {
         );
         Ok(cluster.guest(index).run_ok(&script)?.parse()?)
     };
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=36")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=36")?;
     let moves = [(0, 1, "stop-and-copy"), (1, 0, "pre-copy")];
     let count: usize = if is_thorough() { 2 } else { 1 };
     for (from, to, strategy) in moves.into_iter().take(count) {

@@ -52,7 +52,7 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
     let mut agents = cluster.with_agents()?;
     for strategy in ["stop-and-copy", "pre-copy", "post-copy"] {
         agents = agents.by(strategy);
-        travel_with(cluster, &agents, "m1_anonymous_memory large=32", &[1, 2, 0])?;
+        travel_with(cluster, &agents, "anon_memory large=32", &[1, 2, 0])?;
     }
     // A new key, while the agents run, and another invitation.
     let node2 = cluster.guest(1);
@@ -62,9 +62,9 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
     let old = agents.pmigctl(1, "--trust-dir /tmp/old nodes node1")?;
     ensure!(old.text().contains("certificate-revoked"), "{old}");
     ensure!(node2.run_ok(&key)? != before, "it has the same key");
-    travel_with(cluster, &agents, "f1_files", &[1, 0])?;
+    travel_with(cluster, &agents, "regular_files", &[1, 0])?;
     // While a connection is open its kernel says who encrypts.
-    let workload = Workload::start(cluster.guest(0), "m1_anonymous_memory large=32")?;
+    let workload = Workload::start(cluster.guest(0), "anon_memory large=32")?;
     cluster.limit_link(0, 50)?;
     let command = format!("migrate --strategy stop-and-copy {} node2", workload.pid);
     let moving = agents.spawn(0, &command)?;
@@ -101,7 +101,7 @@ fn slow_caller(cluster: &Cluster) -> Result<()> {
 fn strangers(cluster: &Cluster) -> Result<()> {
     let agents = cluster.with_agents()?;
     let (node1, node3) = (cluster.guest(0), cluster.guest(2));
-    let workload = Workload::start(node3, "m1_anonymous_memory large=4")?;
+    let workload = Workload::start(node3, "anon_memory large=4")?;
     let refuses = |host: &str, code: &str| -> Result<()> {
         is_refused(
             &agents,
@@ -129,7 +129,7 @@ fn strangers(cluster: &Cluster) -> Result<()> {
     agents.start_with(2, &["--insecure"])?;
     refuses("node2", "not-encrypted")?;
     // And one that talks to such a one.
-    let other = Workload::start(node1, "m1_anonymous_memory large=4")?;
+    let other = Workload::start(node1, "anon_memory large=4")?;
     let refused = agents.pmigctl(0, &format!("migrate --json {} node3", other.pid))?;
     ensure!(refused.text().contains("\"not-encrypted\""), "{refused}");
     other.finish(node1)?;

@@ -41,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
     ];
     let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, NEWEST_KERNEL])));
     let oldest = [
-        Case::new("oldest_series_round_trip: a process with timers moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "t6_timers", &[1, 0])).timeout(180),
+        Case::new("oldest_series_round_trip: a process with timers moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "interval_timers", &[1, 0])).timeout(180),
         Case::new("oldest_series_state: so do blocked calls, timers and namespaces", |cluster| state(cluster, "6.12")).timeout(300),
         Case::new("oldest_series_vdso: so do calls and signal frames in the vDSO, also through a checkpoint", |cluster| vdso(cluster, 4)).timeout(300),
         Case::new("oldest_series_rings: so do io_uring instances and what is registered with them", rings).timeout(300),
@@ -67,7 +67,7 @@ pub(crate) fn cases() -> Vec<Case> {
     );
     all.push(
         Case::new(
-            "m1_vdso_calls: the clock is right for a thread that runs, is stopped or takes a signal in the vDSO",
+            "vdso_calls_survive_a_move: the clock is right for a thread that runs, is stopped or takes a signal in the vDSO",
             calls,
         )
         .shares_agents(),
@@ -87,10 +87,10 @@ fn state(cluster: &Cluster, series: &str) -> Result<()> {
         "{told}"
     );
     for program in [
-        "t2_tree",
-        "t5_blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
-        "t6_timers",
-        "t19_namespaces",
+        "process_tree",
+        "blocked_call call=nanosleep wait=8000 slack=30000 skew=3000",
+        "interval_timers",
+        "uts_and_userns",
     ] {
         travel_with(cluster, &agents, program, &[1, 0])?;
     }
@@ -100,10 +100,10 @@ fn state(cluster: &Cluster, series: &str) -> Result<()> {
 fn rings(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     for program in [
-        "f19_rings",
-        "f19_registered",
-        "f19_polled",
-        "t5_blocked_call call=io_uring wait=8000 slack=30000 skew=3000",
+        "uring_idle",
+        "uring_resources",
+        "uring_sqpoll",
+        "blocked_call call=io_uring wait=8000 slack=30000 skew=3000",
     ] {
         travel_with(cluster, &agents, program, &[1, 0]).context(program)?;
     }
@@ -114,7 +114,7 @@ fn vdso(cluster: &Cluster, moves: usize) -> Result<()> {
     let mut agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     // Whether the first instructions survive depends on the padding in this build of the vDSO.
-    let early = Workload::start(node1, "o21_vdso frames=28 entry=1")?;
+    let early = Workload::start(node1, "vdso_calls frames=28 entry=1")?;
     let told = agents.pmigctl(0, &format!("--json migrate {} node2", early.pid))?;
     ensure!(
         told.success() || told.text().contains("vdso-busy"),
@@ -126,7 +126,7 @@ fn vdso(cluster: &Cluster, moves: usize) -> Result<()> {
     );
     early.finish(cluster.guest(told.success().into()))?;
 
-    let workload = Workload::start(node1, "o21_vdso")?;
+    let workload = Workload::start(node1, "vdso_calls")?;
     node1.run_ok(&format!(
         "{TOOL} checkpoint --stop {} /shared/job.pmig",
         workload.pid
@@ -238,8 +238,8 @@ fn three_series(cluster: &Cluster) -> Result<()> {
 fn calls(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    travel_with(cluster, &agents, "o21_vdso", &[1])?;
-    let workload = Workload::start(node1, "o21_vdso frames=0")?;
+    travel_with(cluster, &agents, "vdso_calls", &[1])?;
+    let workload = Workload::start(node1, "vdso_calls frames=0")?;
     let pid = workload.pid;
     migrate(cluster, &agents, &workload, 0, 1)?;
     workload.wait_for_beat(node2)?;

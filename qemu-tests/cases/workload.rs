@@ -140,7 +140,7 @@ impl Workload {
             .map(|(pid, _)| pid)
             .collect();
         // It has a short-lived child now and then, which it checks itself.
-        if self.name == "x2_writes" && pids.len() == 2 && pids.contains(&self.pid) {
+        if self.name == "memory_writes" && pids.len() == 2 && pids.contains(&self.pid) {
             pids = vec![self.pid];
         }
         Ok(pids)

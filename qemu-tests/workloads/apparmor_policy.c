@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * Loads the profiles of AppArmor that t17_apparmor and needs run under, or replaces them.
+ * Loads the profiles of AppArmor that apparmor_labels and needs run under, or replaces them.
  *
  *   apparmor_policy [complain | other-rules | remove]
  *

@@ -7,7 +7,8 @@
 set -eu
 log=$1
 name=${log##*/}
-programs='t2_sharing f10_udp f15_fanotify f15_maps m5_msg'
+# The second word of each name, which must be unique, is the suffix of its log.
+programs='clone_sharing udp_queues fanotify_marks bpf_maps sysv_messages'
 ip link set lo up
 for program in $programs; do
 	"${0%/*}/$program" "$log.${program#*_}" foreground=1 base=/run/watched &
