@@ -8,56 +8,34 @@ import random
 import signal
 import socket
 import subprocess
-import tempfile
 from pathlib import Path
 
 from damage import damage_during_restore
 from home_harness import (
     HERE,
+    NULL,
     PATIENCE,
+    PIPE,
     TOOL,
+    USER,
     ask,
+    await_end,
+    codes,
+    enter,
     main,
+    ok,
+    refused,
     run,
+    sh,
     shell,
     state,
     tcp_pair,
+    tool,
     until,
     wait_for,
 )
 
 JOB = f"{HERE}/checkpoint_job.py"
-USER = "setpriv --reuid user --regid user --init-groups"
-NULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
-
-
-def sh(command):
-    return subprocess.run(["bash", "-o", "pipefail", "-c", command], stdin=NULL, capture_output=True, text=True, check=False, timeout=PATIENCE)
-
-
-def ok(command, status=0):
-    done = sh(command)
-    assert done.returncode == status, done
-    return done.stdout
-
-
-def tool(arguments, prefix=""):
-    return json.loads(ok(f"{prefix} {TOOL} --json {arguments}"))
-
-
-def refused(arguments, *texts, prefix=""):
-    done = sh(f"{prefix} {TOOL} {arguments}")
-    assert done.returncode != 0 and all(text in done.stderr for text in texts), done
-
-
-def enter(parent):
-    os.chdir(tempfile.mkdtemp(dir=parent))
-    os.chown(".", 1000, 1000)
-    return Path.cwd()
-
-
-def await_end(pid):
-    wait_for(lambda: not Path(f"/proc/{pid}").exists(), f"the end of {pid}")
 
 
 class Job:
@@ -105,7 +83,7 @@ def once():
     job.kill()
     Path("closed").write_text("later")
     report = job.restore("live.pmig")
-    assert {"file-rewound", "file-unsaved"} <= {one["code"] for one in report["obstacles"]} and report["lazy_bytes"] > 12 << 20, report
+    assert {"file-rewound", "file-unsaved"} <= codes(report) and report["lazy_bytes"] > 12 << 20, report
     refused("restore live.pmig", f"still runs here as process {job.pid}")
 
     tool(f"checkpoint --stop {job.pid} last.pmig")

@@ -17,11 +17,20 @@ from cluster_harness import (
     decisions,
     offers,
     poll,
-    start,
     wait_for_cluster,
     wait_for_states,
 )
-from home_harness import NOBODY, TOOL, Evaluator, ask, main, run, shell, until
+from home_harness import (
+    NOBODY,
+    TOOL,
+    Evaluator,
+    ask,
+    main,
+    run,
+    shell,
+    start_orphan,
+    until,
+)
 
 ON = ("[balance]", 'users = ["nobody"]')
 
@@ -40,7 +49,7 @@ def load():
     # On one CPU, so that the guests leave the machine some time.
     work = "exec taskset 1 sha1sum /dev/zero"
     jobs = [spawn(script) for script in (f"{work} >/dev/shm/balanced", f"SLURM_JOB_ID=1 {work}", work, work)]
-    roots = start(0, work.removeprefix("exec "))
+    roots = start_orphan(0, work.removeprefix("exec "))
     poll(lambda: offers(1)["node1"]["load"] >= 5, "the load")
     assert "balancing is off" in run(0, f"{TOOL} balance --dry-run")
     configure(0, *ON, "max-per-minute = 0")
@@ -90,7 +99,7 @@ def memory():
 def owner():
     own = spawn("exec sleep 999")
     configure(0, "[owner]", 'idle = "10s"', "max-load = 4")
-    guest = start(1, "sleep 998")
+    guest = start_orphan(1, "sleep 998")
     run(1, f"{TOOL} migrate {guest} node1")
     terminal = shell()
     poll(lambda: terminal.type("\n") or moved(0, "owner: "), "the eviction")
@@ -154,7 +163,7 @@ def settings():
     configure(2, "[owner]", "max-load = 0.8")
     poll(lambda: [one["labels"] for one in offers(0).values()] == [["batch"], ["batch"], []], "the labels")
     job("os.uname().nodename", "node3")
-    own = start(2, "sha1sum /dev/zero")
+    own = start_orphan(2, "sha1sum /dev/zero")
     assert [one["peer"] for one in poll(lambda: moved(2, "owner: "), "the eviction")] == ["node2"]
     run(2, f"kill {own}")
 

@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0
 """What the scripts of cases/balancing.rs share."""
 
-import json
 import shlex
 import time
 
-from home_harness import TOOL, ask, run, wait_for
+from home_harness import run, try_pmigctl, wait_for
 
 NAMES = ["node1", "node2", "node3"]
 
 
 def ctl(host, words):
     """Returns the JSON of a command, whether it succeeds or not."""
-    return json.loads(ask("run", host, f"{TOOL} --json {words} 2>/dev/null")[1])
+    return try_pmigctl(host, f"{words} 2>/dev/null")[1]
 
 
 def configure(host, *lines):
@@ -35,11 +34,6 @@ def wait_for_states(host, *states):
 def wait_for_cluster():
     for host in range(3):
         wait_for_states(host, "ready", "ready", "ready")
-
-
-def start(host, command):
-    """Starts a daemon, and returns its PID."""
-    return int(run(host, f"cd /; setsid {command} </dev/null >/dev/null 2>&1 & echo $!"))
 
 
 def decisions(host):

@@ -12,11 +12,10 @@ from cluster_harness import (
     decisions,
     offers,
     poll,
-    start,
     wait_for_cluster,
     wait_for_states,
 )
-from home_harness import NOBODY, TOOL, ask, main, run, until
+from home_harness import NOBODY, TOOL, ask, main, run, start_orphan, until
 
 
 def gossip():
@@ -58,11 +57,11 @@ def gossip():
 def placement():
     configure(1, 'labels = ["gpu"]')
     wait_for_cluster()
-    busy = [start(1, "taskset 1 nice sha1sum /dev/zero") for _ in range(5)]
+    busy = [start_orphan(1, "taskset 1 nice sha1sum /dev/zero") for _ in range(5)]
     poll(lambda: (one := offers(0)["node2"])["load"] >= 5 and one["labels"], "the load")
     for host in (0, 1):
         run(host, "cp -p /bin/sleep /usr/local/bin/rare")
-    first, second, rare, *rest = (start(0, f"{name} 999") for name in ("sleep", "sleep", "rare", "sleep", "sleep"))
+    first, second, rare, *rest = (start_orphan(0, f"{name} 999") for name in ("sleep", "sleep", "rare", "sleep", "sleep"))
     best, other = ctl(0, f"explain --to-best {first}")["hosts"]
     assert best["node"] == "node3" and other["cost"]["cpu"] > 2.4 > best["cost"]["total"], (best, other)
     text = run(0, f"{TOOL} explain --to-best {rare}")
@@ -77,8 +76,8 @@ def placement():
     assert [one["reason"].split(":")[0] for one in decisions(0)] == ["to-best"] * 4 + ["drain"] * 2
 
     configure(0, "[users]", 'nobody = ["node2"]', "[peers.node2]", 'users = ["nobody"]')
-    assert "node2: [peers] restricts" in ctl(0, f"migrate --to-best --where gpu {start(0, 'sleep 997')}")["error"]["message"]
-    own = start(0, f"{' '.join(NOBODY)} sleep 998")
+    assert "node2: [peers] restricts" in ctl(0, f"migrate --to-best --where gpu {start_orphan(0, 'sleep 997')}")["error"]["message"]
+    own = start_orphan(0, f"{' '.join(NOBODY)} sleep 998")
     until(0, f"grep -qx sleep /proc/{own}/comm")
     assert "runs on node2" in run(0, f"{' '.join(NOBODY)} {TOOL} migrate --to-best {own}")
     assert re.fullmatch(r"PID.*\n\d+ +nobody +node1 +node2 .* sleep 998", run(2, f"{' '.join(NOBODY)} {TOOL} ps"))

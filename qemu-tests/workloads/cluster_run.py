@@ -8,16 +8,18 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster_harness import (
-    configure,
-    ctl,
-    decisions,
-    offers,
-    poll,
-    start,
-    wait_for_cluster,
+from cluster_harness import configure, ctl, decisions, offers, poll, wait_for_cluster
+from home_harness import (
+    JOB,
+    NOBODY,
+    PATIENCE,
+    TOOL,
+    ask,
+    main,
+    run,
+    shell,
+    start_orphan,
 )
-from home_harness import JOB, NOBODY, PATIENCE, TOOL, ask, main, run, shell
 
 AWAY = f"{TOOL} run --on node2 --"
 
@@ -80,7 +82,7 @@ def stays():
         ask("kill", host)
         ask("start", host, "--fault destination:admit:error")
     wait_for_cluster()
-    busy = [start(0, "taskset 1 nice sha1sum /dev/zero") for _ in range(6)]
+    busy = [start_orphan(0, "taskset 1 nice sha1sum /dev/zero") for _ in range(6)]
     poll(lambda: offers(0)["node1"]["load"] >= 6, "the load")
     text = user("/", f"{TOOL} run uname -n")
     assert text.startswith("node1\npmigctl: running here: no cheaper host can take the process (node2: ") and "; node3: " in text, text

@@ -1,7 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0
-"""What the scripts of cases/home.rs share: requests to the harness, and a user's terminal."""
+"""The library of all scenarios: requests to the harness, pmigctl and its reports, services, jobs and terminals.
+
+A scenario runs on the first guest. Functions with a `host` run on that guest, counted from 0, through src/scenario.rs.
+"""
 
 import ast
+import base64
 import fcntl
 import itertools
 import json
@@ -14,6 +18,7 @@ import socket
 import struct
 import subprocess
 import sys
+import tempfile
 import termios
 import time
 from collections.abc import Iterator
@@ -25,6 +30,8 @@ JOB = f"{HERE}/home_job.py"
 TOOL = os.environ.get("PMIGCTL", "/pmig/pmigctl")
 PATIENCE = 90 * int(os.environ.get("PMIG_TIMEOUT_SCALE", "1"))
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+USER = "setpriv --reuid user --regid user --init-groups"
+NULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
 _numbers = itertools.count(1)
 
 
@@ -63,12 +70,116 @@ def wait_for(condition, what, extra_seconds=0):
     return result
 
 
+def start_orphan(host: int, command: str) -> int:
+    """Starts a command in a session of its own, without standard streams, and returns its PID."""
+    return int(run(host, f"cd /; setsid {command} </dev/null >/dev/null 2>&1 & echo $!"))
+
+
+def write(host: int, path: str, text: str) -> None:
+    run(host, f"mkdir -p $(dirname {path}) && base64 -d <<<{base64.b64encode(text.encode()).decode()} >{path}")
+
+
+def pmigctl(host: int, arguments: str, prefix: str = "") -> dict:
+    """Returns the JSON of a command that must succeed, and print nothing else."""
+    return json.loads(run(host, f"{prefix} {TOOL} --json {arguments}"))
+
+
+def try_pmigctl(host: int, arguments: str) -> tuple[int, dict]:
+    """Returns the exit code and the JSON of a command. It must print nothing else, unless `arguments` redirect stderr."""
+    code, text = ask("run", host, f"{TOOL} --json {arguments}")
+    return code, json.loads(text)
+
+
+def migrate(source: int, arguments: int | str, to: int | None = None, prefix: str = "") -> dict:
+    """Returns the report of a migration to `to`, or between the first two guests. `arguments` are options and targets."""
+    destination = 1 - source if to is None else to
+    return pmigctl(source, f"migrate {arguments} node{destination + 1}", prefix)
+
+
+def obstacles_of(answer: dict) -> list[dict]:
+    """Returns the obstacles of a report or an error."""
+    return answer.get("error", answer)["obstacles"]
+
+
+def refusals_of(answer: dict) -> list[dict]:
+    return [obstacle for obstacle in obstacles_of(answer) if obstacle["severity"] == "refusal"]
+
+
+def codes(answer: dict) -> set[str]:
+    return {obstacle["code"] for obstacle in obstacles_of(answer)}
+
+
+def is_refused(arguments, obstacle, *texts):
+    code, text = ask("run", 0, f"{TOOL} migrate {arguments} node2")
+    assert code == 4 and all(wanted in text for wanted in (f"[{obstacle}]", *texts)), (code, text)
+
+
+def align_accounts(refusal: str, host: int) -> None:
+    """Runs the commands that a refusal has printed."""
+    commands = re.findall(r"`(pmig-renumber [^`]+)`", refusal)
+    assert commands, refusal
+    run(host, " && ".join(commands))
+
+
+def main_pid(host, unit):
+    return int(run(host, f"systemctl show --value --property MainPID {unit}"))
+
+
+def is_active(host: int, unit: str) -> bool:
+    return ask("run", host, f"systemctl is-active {unit}")[0] == 0
+
+
+def runs_only_on(host, unit, pid):
+    wait_for(lambda: main_pid(host, unit) == pid, f"{unit} on node{host + 1}")
+    until(1 - host, f'test "$(systemctl is-active {unit})" = inactive && test ! -e /proc/{pid}')
+
+
+@contextmanager
+def custom_unit(unit: str, *settings: str) -> Iterator[None]:
+    """Runs a service that only the first host has. It must be there at the end."""
+    path = Path(f"/etc/systemd/system/{unit}.service")
+    path.write_text("\n".join(["[Service]", "Type=exec", *settings, ""]))
+    run(0, f"systemctl daemon-reload && systemctl start {unit}")
+    yield
+    run(0, f"systemctl stop {unit} && rm {path}")
+
+
+def sh(command):
+    """Runs a command here, as a child of the scenario."""
+    return subprocess.run(["bash", "-o", "pipefail", "-c", command], stdin=NULL, capture_output=True, text=True, check=False, timeout=PATIENCE)
+
+
+def ok(command, status=0):
+    done = sh(command)
+    assert done.returncode == status, done
+    return done.stdout
+
+
+def tool(arguments, prefix=""):
+    return json.loads(ok(f"{prefix} {TOOL} --json {arguments}"))
+
+
+def refused(arguments, *texts, prefix=""):
+    done = sh(f"{prefix} {TOOL} {arguments}")
+    assert done.returncode != 0 and all(text in done.stderr for text in texts), done
+
+
+def enter(parent):
+    os.chdir(tempfile.mkdtemp(dir=parent))
+    os.chown(".", 1000, 1000)
+    return Path.cwd()
+
+
+def await_end(pid):
+    wait_for(lambda: not Path(f"/proc/{pid}").exists(), f"the end of {pid}")
+
+
 def state(pid):
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
 def relays(host):
-    return json.loads(run(host, f"{TOOL} --json ties"))["relays"]
+    return pmigctl(host, "ties")["relays"]
 
 
 def free_ports(host: int, workload: str) -> None:
@@ -96,7 +207,7 @@ class Moved:
         One that visits has the tie `files` with any other.
         """
         kinds = (*kinds, "files") if kinds and self.visits else kinds
-        report = json.loads(run(self.host, f"{self.prefix} {TOOL} --json migrate {self.options} {self.pid} node{to + 1}"))
+        report = migrate(self.host, f"{self.options} {self.pid}", to, self.prefix)
         told = {tie["kind"] for tie in report["ties"]}
         assert told == set(kinds), (report["ties"], report["notes"])
         self.pid, self.host = report["destination_pid"], to

@@ -5,7 +5,17 @@
 import json
 import re
 
-from home_harness import NOBODY, TOOL, Evaluator, Moved, ask, main, run, until
+from home_harness import (
+    NOBODY,
+    TOOL,
+    Evaluator,
+    Moved,
+    ask,
+    main,
+    run,
+    start_orphan,
+    until,
+)
 
 UNIT = "scoped-agent.service"
 TOP = "/srv/home-scopes"
@@ -29,8 +39,7 @@ def cgroup(host, pid):
 
 
 def sleeper():
-    start = f"cd /; setsid {' '.join(NOBODY)} sleep 9876 </dev/null >/dev/null 2>&1 & echo $!"
-    moved = Moved(int(run(0, start)))
+    moved = Moved(start_orphan(0, f"{' '.join(NOBODY)} sleep 9876"))
     until(0, f"grep -qx sleep /proc/{moved.pid}/comm")
     return moved
 

@@ -7,8 +7,21 @@ import pty
 import subprocess
 from pathlib import Path
 
-from checkpoints import USER, enter, ok, tool
-from home_harness import TOOL, Evaluator, Moved, main, run, shell, until, wait_for
+from home_harness import (
+    TOOL,
+    USER,
+    Evaluator,
+    Moved,
+    codes,
+    enter,
+    main,
+    ok,
+    run,
+    shell,
+    tool,
+    until,
+    wait_for,
+)
 
 FULL_SERVER = """
 import os, socket, time
@@ -89,7 +102,7 @@ def logs():
         assert log.read_text().split() == ["first", "node1", "node2", f"node{places[1] + 1}", "beside", "last"], log.read_text()
     before, report = log.read_text(), tool("restore step.pmig")
     os.kill(report["pid"], 9)
-    assert "file-appended" in {one["code"] for one in report["obstacles"]} and log.read_text() == before
+    assert "file-appended" in codes(report) and log.read_text() == before
 
     here.chmod(0o777)
     job = Evaluator(here)
@@ -162,7 +175,7 @@ def library():
     pid = int(ok(f'setsid python3 -c "{program}" >log 2>&1 & echo $!'))
     wait_for(lambda: Path("log").stat().st_size, "the library")
     before = run(1, f"sha1sum {here}/libf.so")
-    assert "private-copy" in {one["code"] for one in tool(f"migrate --copy-files {pid} node2")["obstacles"]}
+    assert "private-copy" in codes(tool(f"migrate --copy-files {pid} node2"))
     run(1, f"kill -USR1 {pid}")
     until(1, f'grep -q "has 0" {here}/log')
     assert run(1, f"sha1sum {here}/libf.so") == before

@@ -19,7 +19,7 @@ from engines import (
     stays_attached,
     survives_faults,
 )
-from home_harness import HERE, TOOL, Terminal, ask, main, run, until
+from home_harness import HERE, TOOL, Terminal, ask, main, migrate, run, until
 
 # Runs its arguments as in a session of the user.
 AS_USER = "/usr/local/bin/as-user"
@@ -56,7 +56,7 @@ def inside(host, script):
 
 
 def move_himself(source):
-    return json.loads(run(source, f"{AS_USER} {TOOL} migrate --json container:box node{2 - source}"))
+    return migrate(source, "container:box", prefix=AS_USER)
 
 
 def redis(host, command):

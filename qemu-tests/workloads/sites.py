@@ -9,8 +9,25 @@ import signal
 import subprocess
 from pathlib import Path
 
-from checkpoints import JOB, NULL, PIPE, USER, await_end, enter, ok, refused, tool
-from home_harness import HERE, TOOL, main, run, shell, until, wait_for
+from checkpoints import JOB
+from home_harness import (
+    HERE,
+    NULL,
+    PIPE,
+    TOOL,
+    USER,
+    await_end,
+    codes,
+    enter,
+    main,
+    ok,
+    refused,
+    run,
+    shell,
+    tool,
+    until,
+    wait_for,
+)
 
 HOME, ON_SERVER = "/homes/user", Path("/srv/homes/user")
 #: Appends its steps by name, or to its open standard output.
@@ -73,10 +90,6 @@ def grows(path):
 def kill(pid):
     os.kill(pid, signal.SIGKILL)
     await_end(pid)
-
-
-def codes(report):
-    return {one["code"] for one in report["obstacles"]}
 
 
 def users_tool(arguments, directory=HOME):

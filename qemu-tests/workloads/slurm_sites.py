@@ -7,8 +7,8 @@ import os
 import time
 from pathlib import Path
 
-from checkpoints import JOB, ok, sh
-from home_harness import HERE, TOOL, ask, main, run, wait_for
+from checkpoints import JOB
+from home_harness import HERE, TOOL, ask, main, ok, run, sh, wait_for
 from sites import ON_SERVER, as_user, mount_homes
 
 END = Path("/shared/end")

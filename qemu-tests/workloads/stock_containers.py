@@ -11,7 +11,18 @@ from pathlib import Path
 
 from damage import damage_during_restore
 from engines import has_nothing, is_fenced, move
-from home_harness import HERE, PATIENCE, TOOL, ask, main, run, until, wait_for
+from home_harness import (
+    HERE,
+    PATIENCE,
+    TOOL,
+    ask,
+    main,
+    refusals_of,
+    run,
+    try_pmigctl,
+    until,
+    wait_for,
+)
 
 WORK = Path("/srv/containers")
 # Runs each line that is written to a FIFO.
@@ -50,10 +61,9 @@ def image(engine, hosts=(0,), programs="sqlite3"):
 
 def refused(arguments, code, *objects):
     """There must be no other refusal."""
-    status, text = ask("run", 0, f"{TOOL} --json {arguments} 2>/dev/null")
-    document = json.loads(text)
-    found = [obstacle for obstacle in document.get("error", document)["obstacles"] if obstacle["severity"] == "refusal"]
-    assert status != 0 and sorted((obstacle["code"], obstacle["object"].split()[0]) for obstacle in found) == [(code, name) for name in objects], text
+    status, answer = try_pmigctl(0, f"{arguments} 2>/dev/null")
+    found = sorted((refusal["code"], refusal["object"].split()[0]) for refusal in refusals_of(answer))
+    assert status != 0 and found == [(code, name) for name in objects], answer
 
 
 def stop_is_restorable(engine):

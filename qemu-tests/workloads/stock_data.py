@@ -13,8 +13,20 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from home_harness import HERE, ask, free_ports, main, run, until, wait_for
-from stock_services import align_accounts, is_refused, main_pid, runs_only_on
+from home_harness import (
+    HERE,
+    align_accounts,
+    ask,
+    custom_unit,
+    free_ports,
+    is_refused,
+    main,
+    main_pid,
+    run,
+    runs_only_on,
+    until,
+    wait_for,
+)
 
 BALLAST_BYTES = 4 << 20
 EXTRAS = "/pmig/extras/stable"
@@ -238,16 +250,6 @@ def census(daemon: Daemon) -> None:
     for host in (0, 1):
         run(host, daemon.remove)
         free_ports(host, f"{unit}.service")
-
-
-@contextmanager
-def custom_unit(unit: str, *settings: str) -> Iterator[None]:
-    """Runs a service that only the first host has. It must be there at the end."""
-    path = Path(f"/etc/systemd/system/{unit}.service")
-    path.write_text("\n".join(["[Service]", "Type=exec", *settings, ""]))
-    run(0, f"systemctl daemon-reload && systemctl start {unit}")
-    yield
-    run(0, f"systemctl stop {unit} && rm {path}")
 
 
 def churn(unit: str = "churn") -> None:

@@ -4,8 +4,8 @@
 
 import json
 
-from home_harness import ask, main, run, until
-from stock_maintenance import SERVER, is_active, reboot, shown, write
+from home_harness import ask, is_active, main, run, until, write
+from stock_maintenance import SERVER, reboot, shown
 
 DRAIN = "pmigctl drain --temporary --system --to node1"
 PACKAGED = ["redis-server", "nginx", "memcached"]

@@ -7,7 +7,19 @@ import shlex
 from pathlib import Path
 
 from damage import damage
-from home_harness import HERE, TOOL, Evaluator, Moved, ask, main, run, until, wait_for
+from home_harness import (
+    HERE,
+    TOOL,
+    Evaluator,
+    Moved,
+    ask,
+    main,
+    refusals_of,
+    run,
+    try_pmigctl,
+    until,
+    wait_for,
+)
 
 WORK = Path("/srv/files")
 LISTED = "/usr/share/pmig-listed"
@@ -73,9 +85,9 @@ def fill(host: int, directory: str) -> None:
 
 
 def refusals(host: int, arguments: str) -> set[str]:
-    code, text = ask("run", host, f"{TOOL} --json {arguments}")
-    assert code != 0, text
-    return {found["code"] for found in json.loads(text)["error"]["obstacles"] if found["severity"] == "refusal"}
+    code, answer = try_pmigctl(host, arguments)
+    assert code != 0 and "error" in answer, answer
+    return {refusal["code"] for refusal in refusals_of(answer)}
 
 
 def writes() -> None:

@@ -9,7 +9,20 @@ import os
 import signal
 from pathlib import Path
 
-from home_harness import HERE, Evaluator, Moved, ask, login, main, run, until, wait_for
+from home_harness import (
+    HERE,
+    Evaluator,
+    Moved,
+    ask,
+    login,
+    main,
+    pmigctl,
+    refusals_of,
+    run,
+    try_pmigctl,
+    until,
+    wait_for,
+)
 
 HOME = Path("/home/user")
 ASK = """public class Ask { public static void main(String[] arguments) throws Exception {
@@ -45,7 +58,7 @@ def finish(terminal):
 
 def migrate(pid, node):
     """On the first host, by the PID that the user knows, wherever the job is."""
-    report = json.loads(run(0, f"pmigctl --json migrate {pid} {node}"))
+    report = pmigctl(0, f"migrate {pid} {node}")
     assert report["pid"] == pid, report
     return report
 
@@ -57,10 +70,9 @@ def bring_home(pid):
 
 
 def refusals(pid, command="migrate {} node2"):
-    code, text = ask("run", 0, f"pmigctl --json {command.format(pid)}")
-    answer = json.loads(text)
-    assert code != 0, text
-    return [found["code"] for found in answer.get("error", answer)["obstacles"] if found["severity"] == "refusal"]
+    code, answer = try_pmigctl(0, command.format(pid))
+    assert code != 0, answer
+    return [refusal["code"] for refusal in refusals_of(answer)]
 
 
 class Python(Evaluator):

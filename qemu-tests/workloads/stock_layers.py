@@ -7,12 +7,11 @@ import json
 import shlex
 from pathlib import Path
 
-from home_harness import HERE, TOOL, ask, main, run, until
+from home_harness import HERE, TOOL, ask, codes, main, run, until
 from stock_volumes import (
     FILES,
     MAX_DOWNTIME_US,
     assert_same,
-    codes,
     has_nothing,
     look,
     pipe,

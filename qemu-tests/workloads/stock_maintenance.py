@@ -2,7 +2,6 @@
 # SPDX-License-Identifier: GPL-2.0
 """An administrator who drains node2, reboots it, and takes everything back. This script is on node1, and is the client."""
 
-import base64
 import json
 import socket
 import sys
@@ -14,7 +13,17 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
-from home_harness import HERE, PATIENCE, ask, main, run, until, wait_for
+from home_harness import (
+    HERE,
+    PATIENCE,
+    ask,
+    is_active,
+    main,
+    run,
+    until,
+    wait_for,
+    write,
+)
 from stock_data import PG_VERSION, PSQL
 
 SERVER = 1
@@ -36,10 +45,6 @@ def shown(host: int, command: str) -> str:
     for line in output.splitlines():
         ask("show", host, line)
     return output
-
-
-def write(host: int, path: str, text: str) -> None:
-    run(host, f"mkdir -p $(dirname {path}) && base64 -d <<<{base64.b64encode(text.encode()).decode()} >{path}")
 
 
 def once(action: Callable[..., str | None], *arguments: int | str) -> str:
@@ -70,10 +75,6 @@ def keeps_writes(name: str, append: str, read: str) -> Check:
 def own_pid(host: int, host_pid: str) -> str:
     """The PID that a process has in its own namespace, which a migration keeps."""
     return run(host, f"grep ^NSpid /proc/$({host_pid})/status").split()[-1]
-
-
-def is_active(host: int, unit: str) -> bool:
-    return ask("run", host, f"systemctl is-active {unit}")[0] == 0
 
 
 def service(unit: str, spare: int) -> Check:

@@ -2,16 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0
 """A plain user types Debian's programs in an ssh login, and root migrates them without flags."""
 
-import json
 from pathlib import Path
 
-from home_harness import login, main, run, until
+from home_harness import login, main, migrate, run, until
 
 HOME = Path("/home/user")
-
-
-def migrate(source, pid):
-    return json.loads(run(source, f"pmigctl --json migrate {pid} node{2 - source}"))["destination_pid"]
 
 
 def converse(command, prompt, first, step, last):
@@ -22,7 +17,7 @@ def converse(command, prompt, first, step, last):
     user.type(f"{first}\n")
     pid = int(run(0, f"pgrep -u user -x {command.split()[0]}"))
     for source in (0, 1):
-        pid = migrate(source, pid)
+        pid = migrate(source, pid)["destination_pid"]
         user.type(f"{step}\n")
         user.expect(f"count {41 + source}")
     user.type(f"{last}\n")

@@ -6,9 +6,18 @@ import json
 from pathlib import Path
 
 from engines import count, prepare
-from home_harness import HERE, ask, free_ports, main, run, until, wait_for
-from stock_data import custom_unit
-from stock_services import main_pid, runs_only_on
+from home_harness import (
+    HERE,
+    ask,
+    custom_unit,
+    free_ports,
+    main,
+    main_pid,
+    run,
+    runs_only_on,
+    until,
+    wait_for,
+)
 
 CONFIGURATION = "/etc/pmig/pmig.toml"
 LOG = "/var/log/shop/app.log"

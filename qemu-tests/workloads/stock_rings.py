@@ -5,7 +5,7 @@
 import lzma
 from pathlib import Path
 
-from home_harness import Moved, login, main, run, until
+from home_harness import Moved, login, main, main_pid, run, until
 
 HOME = Path("/home/user")
 # Each child's pipes are added to the event loop through libuv's ring.
@@ -72,7 +72,7 @@ def move_service(unit: str, source: int, options: str) -> None:
     """Checks that it runs on the other host alone, with its rings."""
 
     def rings(host: int) -> int:
-        return count_rings(host, int(run(host, f"systemctl show --property MainPID --value {unit}")))
+        return count_rings(host, main_pid(host, unit))
 
     before = rings(source)
     assert before > 0

@@ -2,12 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0
 """Jobs that pmig could restore, but that might come to harm."""
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
 
-from home_harness import Evaluator, ask, main, run, until
+from home_harness import Evaluator, ask, main, refusals_of, run, try_pmigctl, until
 
 WORK = Path("/srv/risks")
 
@@ -18,12 +17,11 @@ def prepare() -> None:
 
 
 def refusals(command: str) -> set[str]:
-    code, text = ask("run", 0, f"pmigctl --json {command}")
-    answer = json.loads(text)
-    found = [one for one in answer.get("error", answer)["obstacles"] if one["severity"] == "refusal"]
-    assert code == (4 if found else 0), (code, text)
-    assert all(one["hint"].endswith(f"--accept {one['code']}") for one in found), found
-    return {one["code"] for one in found}
+    code, answer = try_pmigctl(0, command)
+    found = refusals_of(answer)
+    assert code == (4 if found else 0), (code, answer)
+    assert all(risk["hint"].endswith(f"--accept {risk['code']}") for risk in found), found
+    return {risk["code"] for risk in found}
 
 
 def is_risk(code: str, pid: int) -> None:

@@ -3,11 +3,22 @@
 """An administrator who moves Debian's packaged services between stock servers."""
 
 import json
-import re
 import subprocess
 from pathlib import Path
 
-from home_harness import PATIENCE, ask, free_ports, main, run, until, wait_for
+from home_harness import (
+    PATIENCE,
+    align_accounts,
+    ask,
+    free_ports,
+    is_refused,
+    main,
+    main_pid,
+    run,
+    runs_only_on,
+    until,
+    wait_for,
+)
 
 ACTIVATED = """import os, select, socket
 listeners = [socket.socket(fileno=fd) for fd in (3, 4)]
@@ -16,20 +27,6 @@ while True:
         client.recv(999)
         client.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n" + os.environ["INVOCATION_ID"].encode())
 """
-
-
-def is_refused(arguments, obstacle, *texts):
-    code, text = ask("run", 0, f"pmigctl migrate {arguments} node2")
-    assert code == 4 and all(wanted in text for wanted in (f"[{obstacle}]", *texts)), (code, text)
-
-
-def main_pid(host, unit):
-    return int(run(host, f"systemctl show --value --property MainPID {unit}"))
-
-
-def runs_only_on(host, unit, pid):
-    wait_for(lambda: main_pid(host, unit) == pid, f"{unit} on node{host + 1}")
-    until(1 - host, f'test "$(systemctl is-active {unit})" = inactive && test ! -e /proc/{pid}')
 
 
 def stop_at_home(unit: str, pid: int) -> None:
@@ -150,13 +147,6 @@ def slow_reload(victim: str | None) -> None:
     stop_at_home("held", pid)
     free_ports(1, "held.service")
     run(0, "systemctl disable held && rm /etc/systemd/system/held.service")
-
-
-def align_accounts(refusal: str, host: int) -> None:
-    """Runs the commands that a refusal has printed."""
-    commands = re.findall(r"`(pmig-renumber [^`]+)`", refusal)
-    assert commands, refusal
-    run(host, " && ".join(commands))
 
 
 def accounts():

@@ -4,10 +4,20 @@
 
 import json
 
-from home_harness import HERE, Evaluator, ask, login, main, run, until
-from stock_data import CENSUS, census, custom_unit, move
-from stock_maintenance import write
-from stock_services import is_refused, main_pid
+from home_harness import (
+    HERE,
+    Evaluator,
+    ask,
+    custom_unit,
+    is_refused,
+    login,
+    main,
+    main_pid,
+    run,
+    until,
+    write,
+)
+from stock_data import CENSUS, census, move
 
 HOSTS = (0, 1)
 LDAP_BASE = "dc=census,dc=test"

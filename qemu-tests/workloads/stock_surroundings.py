@@ -2,15 +2,25 @@
 # SPDX-License-Identifier: GPL-2.0
 """An administrator whose hosts differ in what surrounds a service, and who follows the remedies."""
 
-import json
 import re
 from functools import partial
 
-from home_harness import HERE, ask, changed, free_ports, main, run, until
+from home_harness import (
+    HERE,
+    align_accounts,
+    ask,
+    changed,
+    custom_unit,
+    free_ports,
+    main,
+    refusals_of,
+    run,
+    try_pmigctl,
+    until,
+    write,
+)
 from stock_containers import image
-from stock_data import custom_unit, move
-from stock_maintenance import write
-from stock_services import align_accounts
+from stock_data import move
 from stock_volumes import ROOTLESS
 
 DEFAULT_DROP = {
@@ -28,12 +38,11 @@ NO_FIREWALL = {"podman": "nft delete table inet wall", "docker": "iptables -P IN
 
 def refusals(targets: str, source: int = 0) -> dict[str, str]:
     """Returns the messages of `explain` by their codes."""
-    _, text = ask("run", source, f"pmigctl --json explain --to node{2 - source} {targets} 2>/dev/null")
-    document, found = json.loads(text), dict[str, str]()
-    assert "error" not in document, text
-    for obstacle in document["obstacles"]:
-        if obstacle["severity"] == "refusal":
-            found[obstacle["code"]] = found.get(obstacle["code"], "") + obstacle["message"] + "\n"
+    _, answer = try_pmigctl(source, f"explain --to node{2 - source} {targets} 2>/dev/null")
+    assert "error" not in answer, answer
+    found: dict[str, str] = {}
+    for refusal in refusals_of(answer):
+        found[refusal["code"]] = found.get(refusal["code"], "") + refusal["message"] + "\n"
     return found
 
 

@@ -2,12 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0
 """A service is the same unit on its new host, or it is refused."""
 
-import json
 import random
 import re
 import shlex
 
-from home_harness import ask, main, run, until
+from home_harness import ask, main, refusals_of, run, try_pmigctl, until
 
 # It erases its environment, as php-fpm does for its title, and sends no keep-alives.
 SLEEPER = "/usr/bin/env -i /usr/bin/sleep infinity"
@@ -94,10 +93,9 @@ def transient() -> None:
 
 
 def refusals(unit: str, code: int = 4) -> dict[str, str]:
-    found, text = ask("run", 0, f"pmigctl --json migrate --dry-run {unit} node2 2>/dev/null")
-    assert found == code, (found, text)
-    obstacles = json.loads(text)["error"]["obstacles"]
-    return {obstacle["code"]: obstacle["object"] for obstacle in obstacles if obstacle["severity"] == "refusal"}
+    status, answer = try_pmigctl(0, f"migrate --dry-run {unit} node2 2>/dev/null")
+    assert status == code and "error" in answer, (status, answer)
+    return {refusal["code"]: refusal["object"] for refusal in refusals_of(answer)}
 
 
 def refused() -> None:

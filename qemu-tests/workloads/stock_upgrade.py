@@ -4,8 +4,16 @@
 
 import json
 
-from home_harness import Evaluator, ask, main, run, until
-from stock_services import main_pid, runs_only_on
+from home_harness import (
+    Evaluator,
+    ask,
+    main,
+    main_pid,
+    run,
+    runs_only_on,
+    start_orphan,
+    until,
+)
 
 UNIT, SAVED, SERIES = "redis-server", "/var/tmp/upgrade.pmig", "/var/tmp/upgrade-series"
 
@@ -26,7 +34,7 @@ def upgrade(host: int) -> None:
 
 
 def sleeper(host: int, seconds: int) -> int:
-    pid = int(run(host, f"cd /; setsid sleep {seconds} </dev/null >/dev/null 2>&1 & echo $!"))
+    pid = start_orphan(host, f"sleep {seconds}")
     until(host, f'grep -q "^230 " /proc/{pid}/syscall')
     return pid
 

@@ -4,8 +4,8 @@
 
 import json
 
-from home_harness import ask, main, run, until
-from stock_maintenance import SERVER, reboot, write
+from home_harness import ask, main, refusals_of, run, until, write
+from stock_maintenance import SERVER, reboot
 
 SPARE = 0
 NAME = "user@1000/counter.service"
@@ -64,7 +64,9 @@ def is_fenced(host: int) -> None:
 def refusals(command: str) -> dict[str, str]:
     code, text = ask("run", SERVER, f"{command} --json 2>/dev/null")
     assert code == 4, (code, text)
-    return {obstacle["code"]: obstacle["object"] for obstacle in json.loads(text)["error"]["obstacles"] if obstacle["severity"] == "refusal"}
+    answer = json.loads(text)
+    assert "error" in answer, answer
+    return {refusal["code"]: refusal["object"] for refusal in refusals_of(answer)}
 
 
 def maintenance() -> None:

@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 from engines import containers
-from home_harness import HERE, TOOL, ask, main, run, until
+from home_harness import HERE, TOOL, ask, codes, main, run, try_pmigctl, until
 
 # A login does not have the harness's protection from the OOM killer.
 ROOTLESS = "env -C / choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
@@ -102,11 +102,7 @@ def target(engine):
 
 
 def migrate(engine: str, options: str = "") -> dict:
-    return json.loads(ask("run", 0, f"{TOOL} migrate --json {options} {target(engine)} node2 2>/dev/null")[1])
-
-
-def codes(report):
-    return {obstacle["code"] for obstacle in report.get("error", report)["obstacles"]}
+    return try_pmigctl(0, f"migrate {options} {target(engine)} node2 2>/dev/null")[1]
 
 
 def moves(engine: str, options: str = "") -> None:
@@ -230,7 +226,7 @@ def bind_mounts_arrive():
 
 
 def move_from(source: int) -> dict:
-    report = json.loads(ask("run", source, f"{TOOL} migrate --json container:docker/box node{2 - source} 2>/dev/null")[1])
+    _, report = try_pmigctl(source, f"migrate container:docker/box node{2 - source} 2>/dev/null")
     assert "error" not in report and "container-remains" not in codes(report), report
     has_nothing("docker", source)
     return report

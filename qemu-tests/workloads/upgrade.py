@@ -8,15 +8,15 @@ import re
 import shlex
 from pathlib import Path
 
-from cluster_harness import ctl, start
-from home_harness import HERE, TOOL, Evaluator, main, run, until
+from cluster_harness import ctl
+from home_harness import HERE, TOOL, Evaluator, main, migrate, run, start_orphan, until
 
 LIB = "/usr/lib/x86_64-linux-gnu"
 USER = "setpriv --reuid=1000 --regid=1000 --init-groups"
 
 
 def move(job, to, options=""):
-    report = json.loads(run(job.host, f"{TOOL} --json migrate {options} {job.pid} node{to + 1}"))
+    report = migrate(job.host, f"{options} {job.pid}", to)
     job.pid, job.host = report["destination_pid"], to
     return report
 
@@ -52,7 +52,7 @@ def libraries():
     run(0, "mkdir -m 777 /shared/job")
     script = "until [ -e /shared/job/fork ]; do sleep 0.1; done; (echo $BASHPID >/shared/job/child; kill -STOP $BASHPID; "
     script += "echo $EPOCHSECONDS >/shared/job/time); true"
-    pid = start(0, f"{USER} bash -c {shlex.quote(script)}")
+    pid = start_orphan(0, f"{USER} bash -c {shlex.quote(script)}")
     until(0, f"pgrep -P {pid} sleep")
     assert "private, unlinked copy" in run(0, f"{USER} {TOOL} migrate {pid} node2")
     Path("/shared/job/fork").touch()
@@ -63,7 +63,7 @@ def libraries():
     assert abs(int(Path("/shared/job/time").read_text()) - int(run(0, "date +%s"))) < 90
 
     # As under ProtectSystem=, and through a checkpoint.
-    pid = start(0, "unshare --mount sh -c 'mount --bind -o ro /usr /usr && exec sleep 600'")
+    pid = start_orphan(0, "unshare --mount sh -c 'mount --bind -o ro /usr /usr && exec sleep 600'")
     until(0, f"grep -q nanosleep /proc/{pid}/wchan")
     run(0, f"{TOOL} migrate {pid} node2")
     run(1, f"{TOOL} checkpoint --stop {pid} /tmp/job.pmig")
@@ -73,7 +73,7 @@ def libraries():
     assert copy == run(0, f"sha1sum <{libc}")
 
     # A full disk ends the migration before the freeze.
-    pid = start(0, "sleep 600")
+    pid = start_orphan(0, "sleep 600")
     run(1, "mount -t tmpfs -o size=64k none /var/lib/pmig/private-copies")
     error = ctl(0, f"migrate {pid} node2")["error"]
     assert "No space left" in error["message"] and error["phase"] == "prepare", error
@@ -81,7 +81,7 @@ def libraries():
 
 
 def waiting(code, host=1):
-    pid = start(host, f'python3 -c "import ctypes, fcntl, mmap, os, signal, socket, struct; {code}; signal.pause()"')
+    pid = start_orphan(host, f'python3 -c "import ctypes, fcntl, mmap, os, signal, socket, struct; {code}; signal.pause()"')
     until(host, f'grep -q "^34 " /proc/{pid}/syscall')
     return pid
 
@@ -129,7 +129,7 @@ def oldest():
     assert objects(error, "io-uring-registered") and error["phase"] in ("negotiate", "admit"), error
 
     # Only the registers of a frozen thread show the flags of its wait.
-    pid = start(1, f'python3 -c "import ctypes, struct; {ring % 0}; {call}(426, r, 0, 1, 0x81, None, None)"')
+    pid = start_orphan(1, f'python3 -c "import ctypes, struct; {ring % 0}; {call}(426, r, 0, 1, 0x81, None, None)"')
     until(1, f'grep -q "^426 " /proc/{pid}/syscall')
     error = ctl(1, f"migrate {pid} node1")["error"]
     assert objects(error, "kernel-feature") == "IORING_ENTER_NO_IOWAIT", error
