@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::address::DEFAULT_PORT;
 use pmig_net::transport::Transport;
 use pmig_proto::Failure;
@@ -172,6 +173,20 @@ impl Agent {
 
     pub(crate) fn is_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
+    }
+
+    /// Returns the address of the agent that calls itself `host`.
+    pub(crate) fn address_of(&self, host: &str) -> PeerAddress {
+        // Without a cluster the name is that of the host.
+        let nodes = self.cluster.candidates().unwrap_or_default();
+        let by_name = || PeerAddress {
+            host: host.to_owned(),
+            port: self.port(),
+        };
+        nodes
+            .iter()
+            .find(|node| node.name == host)
+            .map_or_else(by_name, |node| node.address.into())
     }
 
     /// Returns the port on which this agent listens.

@@ -3,11 +3,11 @@
 
 use crate::agent::Agent;
 use crate::api::Away;
-use crate::api::Forwarding;
-use crate::drain::tickets::Tickets;
-use crate::ties::forwarding;
+use crate::tickets::Tickets;
 use pmig_proto::printable;
+use pmig_proto::Forwarding;
 use pmig_switchover::Workloads;
+use pmig_ties::forwarding;
 use std::io;
 
 /// Returns the services and containers that have left, and the jobs that this host may recall.

@@ -34,7 +34,6 @@ use crate::api::checkpoint::CheckpointRequest;
 use crate::api::checkpoint::RestoreReport;
 use crate::api::checkpoint::RestoreRequest;
 use crate::api::checkpoint::ScheduleReport;
-use crate::api::cluster::Answer;
 use crate::api::cluster::Plan;
 use crate::api::cluster::Processes;
 use crate::api::cluster::Query;
@@ -42,9 +41,10 @@ use crate::api::cluster::Quote;
 use crate::api::migrate::MigrateRequest;
 use crate::api::Away;
 use crate::api::Event;
-use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
+use pmig_proto::Answer;
+use pmig_proto::RelayFailure;
 
 /// A connection to the local agent, for one request.
 #[derive(Debug)]

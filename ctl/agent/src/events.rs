@@ -2,7 +2,9 @@
 //! Broadcasts the agent's events to subscribers.
 
 use crate::api::Event;
+use pmig_proto::RelayFailure;
 use pmig_sys::sync::lock;
+use pmig_ties::failures::Subscriber;
 use std::sync::mpsc::sync_channel;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::SyncSender;
@@ -26,5 +28,11 @@ impl Events {
     pub(crate) fn tell(&self, event: &Event) {
         let mut all = lock(&self.0);
         all.retain(|one| one.try_send(event.clone()).is_ok());
+    }
+}
+
+impl Subscriber for Events {
+    fn publish(&self, failure: RelayFailure) {
+        self.tell(&Event::RelayFailure(failure));
     }
 }

@@ -8,21 +8,20 @@
 // Each paragraph is a floor, which imports only from those before it.
 mod clock;
 pub mod config;
+pub mod cordon;
 pub mod faults;
 pub mod history;
-mod plumbing;
-mod process;
-mod retry;
+pub mod plumbing;
+pub mod retry;
 mod shares;
 mod siblings;
 mod survey;
+pub mod tickets;
 
 pub mod membership;
 pub mod registry;
 
 pub mod api;
-
-pub mod drain;
 
 pub mod journal;
 pub mod options;
@@ -35,7 +34,6 @@ mod plan;
 
 mod remedies;
 mod risks;
-pub mod tie_table;
 
 pub mod machine;
 
@@ -51,7 +49,7 @@ mod users;
 mod workload_call;
 
 pub mod commit;
-pub mod ties;
+mod ties;
 pub mod way_back;
 
 pub mod host;
@@ -83,6 +81,7 @@ mod service;
 mod covers;
 
 #[cfg(test)]
+#[path = "../../tests/released/private_types.rs"]
 mod golden;
 #[cfg(test)]
 #[path = "../../tests/released/records.rs"]

@@ -3,8 +3,8 @@
 
 use crate::agent::Agent;
 use crate::api::checkpoint::PEER;
-use crate::process::Process;
 use pmig_host::process_tree;
+use pmig_host::stored_process::Process;
 use pmig_host::view;
 use pmig_proto::system_error;
 use pmig_proto::Failure;

@@ -10,13 +10,12 @@
 
 use crate::plan::ArrivalPlan;
 use crate::plan::Plan;
-use crate::process::Process;
 use crate::survey::Survey;
-use crate::tie_table::table::TieTable;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
 use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
+use pmig_host::stored_process::Process;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
@@ -35,6 +34,7 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
+use pmig_ties::table::TieTable;
 use std::fmt;
 use std::io;
 use std::path::Path;

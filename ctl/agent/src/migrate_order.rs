@@ -8,7 +8,6 @@ use crate::client::unexpected;
 use crate::cluster;
 use crate::peer;
 use crate::plan::Plan;
-use crate::ties::whereabouts;
 use crate::users;
 use crate::watch::watched;
 use crate::watch::Requester;
@@ -27,6 +26,7 @@ use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
 use pmig_proto::Target;
+use pmig_ties::whereabouts;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
@@ -123,7 +123,7 @@ impl MigrateOrder {
             }
             .sanitized()
         };
-        let address = whereabouts::address_of(agent, host);
+        let address = agent.address_of(host);
         let mut connection =
             workload_call::call(agent.transport.as_ref(), &address, Purpose::Migration).map_err(
                 |mut failure| {

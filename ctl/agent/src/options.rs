@@ -2,7 +2,7 @@
 //! Limits, timeouts and state files of an agent.
 
 use crate::config::ConfigFile;
-use crate::drain::cordon::Cordon;
+use crate::cordon::Cordon;
 use crate::history::History;
 use pmig_net::link::LinkOptions;
 use std::time::Duration;

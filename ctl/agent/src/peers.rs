@@ -50,7 +50,6 @@ use crate::policy;
 use crate::recall;
 use crate::registry::Channel;
 use crate::residents::JobInfo;
-use crate::ties;
 
 /// The pause after a possibly transient accept error, such as `EMFILE`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -222,14 +221,11 @@ pub(crate) fn answer(
                 policy::ensure_permitted(&own)
                     .map(|()| processes::of_host(agent, own.users.as_deref()))
             });
-            Ok(write_body(
-                connection.as_mut(),
-                &crate::api::cluster::Answer(all),
-            )?)
+            Ok(write_body(connection.as_mut(), &pmig_proto::Answer(all))?)
         }
         Purpose::Tie(migration, epoch) => {
             welcome(agent, connection.as_mut())?;
-            ties::calls::answer(agent, connection, migration, epoch)
+            pmig_ties::calls::answer(agent, connection, migration, epoch)
         }
         Purpose::Recall => {
             welcome(agent, connection.as_mut())?;
@@ -246,11 +242,12 @@ pub(crate) fn answer(
         }
         Purpose::Forwarding => {
             welcome(agent, connection.as_mut())?;
-            ties::forwarding::inlet::answer(agent, connection)
+            crate::workload_call::accept(agent, connection.as_mut())?;
+            pmig_ties::forwarding::inlet::answer(agent, connection)
         }
         Purpose::Direct(migration, epoch) => {
             welcome(agent, connection.as_mut())?;
-            ties::direct::answer(agent, connection.as_ref(), migration, epoch)
+            pmig_ties::direct::answer(agent, connection.as_ref(), migration, epoch)
         }
         Purpose::Migration => {
             welcome(agent, connection.as_mut())?;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The services that belong to the host. Every other service is the server's work, whatever its unit's settings are.
 
+use pmig_runtime::systemd::scope::AGENT_UNIT;
 use procfs::net::TcpState;
 use procfs::ProcError;
 
@@ -63,6 +64,12 @@ const LAUNCHERS: [&str; 9] = [
     "atd",
 ];
 
+/// The programs that serve a login.
+pub const LOGIN_SERVERS: [&str; 4] = ["sshd", "sshd-session", "sshd-auth", "login"];
+
+/// Where a user manager runs what its session cannot do without, such as the session bus (systemd.special(7)).
+pub const SESSION_SLICE: &str = "session.slice";
+
 /// Returns why the service `unit` belongs to the host, if it does.
 pub(crate) fn role(unit: &str) -> Option<&'static str> {
     let name = unit.strip_suffix(".service")?.split('@').next()?;
@@ -94,6 +101,34 @@ fn takes_mail_from_other_hosts() -> bool {
 }
 
 /// Like [`role`] for a process of `unit` with the command name `comm`.
-pub(crate) fn role_of_process(unit: &str, comm: &str) -> Option<&'static str> {
+pub fn role_of_process(unit: &str, comm: &str) -> Option<&'static str> {
     role(unit).filter(|role| *role != SERVICES[1].0 || LAUNCHERS.contains(&comm))
+}
+
+/// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a
+/// user's session, or of a non-transient service. Units created by `systemd-run` or Docker hold user workloads, and the agent's
+/// unit holds the processes that arrived under an earlier release.
+pub fn is_system_daemon(cgroup: &str) -> bool {
+    let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
+    match parts.next() {
+        Some("init.scope") => true,
+        // A quadlet is a container like any other.
+        Some("system.slice") => {
+            !parts.next().is_some_and(holds_work) && !cgroup.contains("/libpod-payload-")
+        }
+        Some("user.slice") => parts.any(|part| part == "init.scope" || part == SESSION_SLICE),
+        _ => false,
+    }
+}
+
+fn holds_work(unit: &str) -> bool {
+    let transient =
+        unit.starts_with("run-") && (unit.ends_with(".service") || unit.ends_with(".scope"));
+    let is_container = unit.starts_with("docker-") && unit.ends_with(".scope");
+    transient || is_container || unit == AGENT_UNIT
+}
+
+/// Returns whether `cgroup` is that of the monitor of an LXC or Incus container.
+pub fn is_lxc_monitor(cgroup: &str) -> bool {
+    cgroup.starts_with("/lxc.monitor.") || cgroup == "/lxc.pivot"
 }

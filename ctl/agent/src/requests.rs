@@ -43,9 +43,8 @@ use crate::cluster;
 use crate::migrate_order::MigrateOrder;
 use crate::peers;
 use crate::recall;
-use crate::ties;
-use crate::ties::requests::Attachment;
 use crate::users::denied;
+use pmig_ties::requests::Attachment;
 
 /// How often a thread that lends a terminal checks whether the agent has stopped.
 const LEND_INTERVAL: Duration = Duration::from_millis(200);
@@ -163,7 +162,7 @@ fn answer(
         }
         (Request::Migrate(request), uid) => MigrateOrder { uid, request: *request }.run(agent, &stream),
         (Request::Cluster(query), uid) => return cluster::requests::query(agent, uid, &query, &mut stream),
-        (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
+        (Request::Attach(pid), uid) => match pmig_ties::requests::attach(pid, uid) {
             Ok(attachment) => return lend(agent, attachment, &mut stream),
             Err(failure) => Err(failure),
         },
@@ -180,9 +179,9 @@ fn answer(
         (_, Some(_)) => Err(denied(
             "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",
         )),
-        (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
-        (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
-        (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
+        (Request::Ties, None) => Ok(Reply::Ties(pmig_ties::requests::list(agent.as_ref()))),
+        (Request::RelayFailures, None) => Ok(Reply::RelayFailures(pmig_ties::requests::failures(agent.as_ref()))),
+        (Request::Sever(pid), None) => pmig_ties::requests::sever(agent.as_ref(), pid).map(|()| Reply::Severed),
         (Request::Recall { is_dry, accepted }, None) => recall::home::run(agent, &stream, is_dry, &accepted).map(Reply::Recalled),
         (Request::Away, None) => away::list(agent).map(Reply::Away).map_err(pmig_proto::system_error("the ownership records")),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The process trees that have migrated to this host, in `residents.json` of the state directory.
 
-use crate::drain::tickets::Ticket;
-use crate::process::Process;
+use crate::tickets::Ticket;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use pmig_host::process_tree;
+use pmig_host::stored_process::Process;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;

@@ -158,6 +158,22 @@ fn is_transient(failure: &Failure) -> bool {
     may_pass && was_admitted && failure.owner == Owner::SourceRunning
 }
 
+/// Returns whether `code` means that nothing can be migrated to this destination.
+pub fn concerns_destination(code: FailureCode) -> bool {
+    matches!(
+        code,
+        FailureCode::UnknownHost
+            | FailureCode::CannotConnect
+            | FailureCode::PeerVersion
+            | FailureCode::CertificateMissing
+            | FailureCode::CertificateRevoked
+            | FailureCode::CertificateUnknown
+            | FailureCode::NotEncrypted
+            | FailureCode::Drained
+            | FailureCode::Forbidden
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

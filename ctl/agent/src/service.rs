@@ -24,7 +24,6 @@ use crate::commit::resolution;
 use crate::peers;
 use crate::requests;
 use crate::requests::LocalSocket;
-use crate::ties;
 
 impl Agent {
     /// Recovers the migrations that the previous agent left unfinished. Must precede [`Agent::serve`].
@@ -35,7 +34,7 @@ impl Agent {
                     .entry(migration, Role::Destination)
                     .is_some_and(|entry| entry.state == State::Running)
             };
-            ties::transition::recover(&table, &self.machine.sessions()?, has_run).map_err(
+            pmig_ties::transition::recover(&table, &self.machine.sessions()?, has_run).map_err(
                 pmig_proto::system_error("cannot tell whether a relay lives"),
             )?;
         }
@@ -55,11 +54,10 @@ impl Agent {
             .name("doubts".into())
             .spawn(move || resolution::settle_all(&agent))?;
         let relays = self.machine.ties().map(|table| {
-            let (agent, thread) = (
-                self.clone(),
-                std::thread::Builder::new().name("ties".into()),
-            );
-            thread.spawn(move || ties::service::serve(&agent, &table))
+            table.failures.publish_to(self.events.clone());
+            let agent: Arc<dyn pmig_ties::agent::Agent> = self.clone();
+            let thread = std::thread::Builder::new().name("ties".into());
+            thread.spawn(move || pmig_ties::service::serve(&agent, &table))
         });
         let relays = relays.transpose()?;
         let result = peers::serve(self, listener);

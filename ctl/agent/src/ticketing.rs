@@ -2,13 +2,13 @@
 //! Records what a recall needs, before the migration that it will reverse.
 
 use crate::agent::Agent;
-use crate::drain::group::is_in_container;
-use crate::drain::tickets::Departure;
-use crate::drain::tickets::Flags;
-use crate::drain::tickets::Ticket;
-use crate::drain::tickets::Tickets;
 use crate::history::name_of;
+use crate::membership::candidates::is_in_container;
 use crate::plan::Plan;
+use crate::tickets::Departure;
+use crate::tickets::Flags;
+use crate::tickets::Ticket;
+use crate::tickets::Tickets;
 use crate::way_back;
 use pmig_host::process::cgroup_of;
 use pmig_proto::system_error;

@@ -2,7 +2,6 @@
 //! Has a peer connect back to this host's agent, as it does for relays, for a recall and to resolve a doubt.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::peer;
 use crate::plan::Plan;
 use crate::policy::Allowance;
@@ -18,6 +17,7 @@ use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;

@@ -2,13 +2,13 @@
 //! Connections between agents for which the caller must be allowed to act as root.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Purpose;

@@ -14,6 +14,7 @@ pub mod namespaces;
 pub mod paths;
 pub mod process_tree;
 pub mod report;
+pub mod stored_process;
 pub mod unit_name;
 
 pub mod process;

@@ -33,6 +33,14 @@ impl Body for Abort {
     const KIND: MessageKind = MessageKind::Abort;
 }
 
+/// A value or a failure, for an exchange that has no message kinds of its own.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Answer<T>(pub Result<T, Failure>);
+
+impl<T: Serialize + DeserializeOwned> Body for Answer<T> {
+    const KIND: MessageKind = MessageKind::Reply;
+}
+
 /// One message, with its body not yet decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {

@@ -258,3 +258,28 @@ pub struct TieReport {
     /// The kinds of the ties at the last migration from or to this host.
     pub ties: Vec<String>,
 }
+
+/// Something that has gone wrong with a deputy or a proxy after the commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayFailure {
+    /// When it was noticed, in seconds since the epoch.
+    pub time: i64,
+    /// The migration that made this host's end of the relay.
+    pub migration: MigrationId,
+    /// As in [`TieReport::pid`]; 0 if it is not known.
+    pub pid: u32,
+    /// What has failed, and what that means for the process.
+    pub message: String,
+}
+
+/// The state of the ports that this host keeps for a service or container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Forwarding {
+    /// There are none.
+    None,
+    /// All are open, and the agent of its host answers.
+    Works,
+    /// With the cause.
+    Broken(String),
+}

@@ -4,10 +4,10 @@
 use crate::cli::obstacles;
 use crate::cmd::drain_notes::Notes;
 use crate::cmd::table;
-use pmig_agent::drain::report::DrainReport;
-use pmig_agent::drain::report::Item;
-use pmig_agent::drain::report::Outcome;
-use pmig_agent::drain::report::SYSTEM_DAEMON;
+use pmig_drain::report::DrainReport;
+use pmig_drain::report::Item;
+use pmig_drain::report::Outcome;
+use pmig_drain::report::SYSTEM_DAEMON;
 use pmig_proto::printable;
 use pmig_proto::FailureCode;
 use std::collections::BTreeSet;

@@ -4,13 +4,13 @@
 use crate::cli::output;
 use crate::cmd::context::Context;
 use crate::cmd::table;
-use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_core::obstacle::destination::DATA_SHARED;
 use pmig_core::obstacle::destination::DIRECTORY_LOCAL;
 use pmig_core::obstacle::source::TIE_FILES;
 use pmig_proto::ExitStatus;
 use pmig_proto::ObstacleReport;
+use pmig_proto::RelayFailure;
 use pmig_proto::TieReport;
 use pmig_state::resources::ties::notes::KINDS;
 use serde::Serialize;

@@ -7,7 +7,7 @@ use crate::samples;
 use crate::samples::id;
 use pmig_agent::api::migrate::Migrated;
 use pmig_agent::api::*;
-use pmig_agent::drain::report::Outcome;
+use pmig_drain::report::Outcome;
 use pmig_net::trust::Trust;
 use pmig_proto::*;
 use serde_json::json;

@@ -5,11 +5,8 @@ use pmig_cluster::balancer::Decision;
 use pmig_cluster::offer::Node;
 use pmig_cluster::placement::Cost;
 use pmig_proto::ActiveMigration;
-use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::Target;
-use pmig_wire::message::MessageKind;
-use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -24,14 +21,6 @@ pub enum Query {
     Processes,
     /// See [`Plan`].
     Plan,
-}
-
-/// The reply to a [`Query`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Answer<T>(pub(crate) Result<T, Failure>);
-
-impl<T: Serialize + DeserializeOwned> Body for Answer<T> {
-    const KIND: MessageKind = MessageKind::Reply;
 }
 
 /// How the agent chooses the destination of a request that names none.

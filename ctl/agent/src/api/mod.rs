@@ -18,8 +18,10 @@ use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
+use pmig_proto::Forwarding;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_proto::RelayFailure;
 use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
@@ -134,18 +136,6 @@ pub struct Away {
     pub forwarding: Forwarding,
 }
 
-/// The state of the ports that this host keeps for a service or container.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Forwarding {
-    /// There are none.
-    None,
-    /// All are open, and the agent of its host answers.
-    Works,
-    /// With the cause.
-    Broken(String),
-}
-
 /// The outcome of [`Request::Recall`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecallReport {
@@ -210,17 +200,4 @@ pub enum Event {
     End(HistoryRecord),
     /// A relay has failed.
     RelayFailure(RelayFailure),
-}
-
-/// Something that has gone wrong with a deputy or a proxy after the commit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RelayFailure {
-    /// When it was noticed, in seconds since the epoch.
-    pub time: i64,
-    /// The migration that made this host's end of the relay.
-    pub migration: MigrationId,
-    /// As in [`TieReport::pid`]; 0 if it is not known.
-    pub pid: u32,
-    /// What has failed, and what that means for the process.
-    pub message: String,
 }

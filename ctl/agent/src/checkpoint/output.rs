@@ -30,12 +30,12 @@ use crate::api::checkpoint::CheckpointRequest;
 use crate::api::checkpoint::Place;
 use crate::api::checkpoint::JOB_FILE;
 use crate::checkpoint::claims;
-use crate::process::Process;
 use crate::shared::checkpoints::ChainStamp;
 use crate::shared::checkpoints::Stop;
 use crate::shared::checkpoints::Store;
 use crate::shared::folder::act;
 use crate::shared::folder::Folder;
+use pmig_host::stored_process::Process;
 
 /// How many checkpoints of a series are kept by default.
 const KEEP: u32 = 3;

@@ -3,8 +3,8 @@
 
 use crate::agent::Agent;
 use crate::api::checkpoint::RestoreRequest;
-use crate::process::Process;
 use crate::shared::folder::Folder;
+use pmig_host::stored_process::Process;
 use pmig_net::cancel::Cancel;
 use pmig_state::user::User;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;

@@ -2,10 +2,10 @@
 //! A decoded checkpoint.
 
 use crate::api::checkpoint::Settings;
-use crate::process::Process;
 use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_host::stored_process::Process;
 use pmig_proto::Target;
 use pmig_state::checkpoint::feed;
 use pmig_state::compat::facts::HostFacts;

@@ -19,8 +19,8 @@ use pmig_net::transport::tcp::wait_readable;
 
 use crate::agent::Agent;
 use crate::api::Away;
-use crate::api::Forwarding;
 use crate::away;
+use pmig_proto::Forwarding;
 
 /// How often the configuration is read.
 const INTERVAL: Duration = Duration::from_secs(2);

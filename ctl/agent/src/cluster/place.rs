@@ -112,10 +112,7 @@ pub(super) fn may_work_elsewhere(failure: &Failure) -> bool {
             .all(|one| !one.refuses() || one.side != Side::Source),
         FailureCode::Cancelled => false,
         FailureCode::LinkLost => true,
-        code => {
-            crate::drain::workers::concerns_destination(code)
-                || failure.side == Some(Side::Destination)
-        }
+        code => crate::retry::concerns_destination(code) || failure.side == Some(Side::Destination),
     };
     is_destinations && failure.owner == Owner::SourceRunning
 }

@@ -2,7 +2,6 @@
 //! Lists the moved processes of the cluster. Each agent reports its own over TLS, because gossip is not encrypted.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::api::cluster::MovedProcess;
 use crate::api::cluster::Processes;
 use crate::cluster::jobs::Usage;
@@ -15,6 +14,7 @@ use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::printable;
 use pmig_proto::read_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -39,7 +39,7 @@ fn user_name(uid: u32) -> String {
 
 /// Returns this host's part, for a caller who may see the processes of `users`, or all.
 pub(crate) fn of_host(agent: &Agent, users: Option<&[String]>) -> Processes {
-    let (host, relays) = (agent.cluster.name(), crate::ties::requests::list(agent));
+    let (host, relays) = (agent.cluster.name(), pmig_ties::requests::list(agent));
     let report = |Resident { process, info, .. }| {
         let (pid, facts) = (process.pid, ProcessFacts::read(process.pid).ok()??);
         let usage = Usage::of(&process_tree::below(&[pid]).unwrap_or_else(|_| vec![pid]));

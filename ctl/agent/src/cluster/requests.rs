@@ -2,7 +2,6 @@
 //! Authorizes and answers the requests of `pmigctl` that concern the cluster. `uid` is the caller, unless that is root.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::api::cluster::Placement;
 use crate::api::cluster::Query;
 use crate::api::Reply;
@@ -24,6 +23,7 @@ use pmig_cluster::trader::Trader;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::procfs::tasks;

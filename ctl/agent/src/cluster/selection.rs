@@ -2,9 +2,9 @@
 //! Which processes `[balance]` selects, and which of them are the roots of jobs.
 
 use crate::config::cluster::Balance;
-use crate::drain::logins::SERVERS;
-use crate::drain::selection::is_lxc_monitor;
-use crate::drain::selection::is_system_daemon;
+use crate::plumbing::is_lxc_monitor;
+use crate::plumbing::is_system_daemon;
+use crate::plumbing::LOGIN_SERVERS;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_host::process_tree::is_below;
@@ -34,7 +34,7 @@ pub(super) fn is_launcher(process: &ProcessFacts) -> bool {
     process.namespace_pids.last() != Some(&1)
         && (LAUNCHERS
             .iter()
-            .chain(&SERVERS)
+            .chain(&LOGIN_SERVERS)
             .any(|one| names.contains(one))
             || is_lxc_monitor(&process.cgroup))
 }

@@ -2,7 +2,6 @@
 //! Deletes what is set aside, once the owner of its workload has confirmed that it has the data.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
 use crate::workload_call;
@@ -11,6 +10,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;

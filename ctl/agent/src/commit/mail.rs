@@ -2,7 +2,6 @@
 //! Carries the mail that `sendmail` takes on this host to a mail server that has left it.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::commit::custody;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
@@ -12,6 +11,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::Purpose;

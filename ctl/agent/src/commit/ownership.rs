@@ -2,7 +2,6 @@
 //! Notices that a lost host has returned with a workload that was taken back or forgotten meanwhile.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::commit::custody;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
@@ -13,6 +12,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;

@@ -2,7 +2,6 @@
 //! Ends the visits of drained workloads that are home again, and sends their logs there.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::commit::custody;
 use crate::commit::mail;
 use crate::commit::switchover::repeat;
@@ -14,6 +13,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::Purpose;

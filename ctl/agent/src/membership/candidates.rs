@@ -18,7 +18,7 @@ pub(super) struct Candidate {
 }
 
 /// Returns the part of `cgroup` that is that of a system service or of root's container.
-pub(crate) fn workload_cgroup(cgroup: &str) -> Option<&str> {
+pub fn workload_cgroup(cgroup: &str) -> Option<&str> {
     let (mut end, mut service) = (0, None);
     for name in cgroup.split('/').skip(1) {
         let parent = cgroup.get(..end)?;
@@ -100,6 +100,11 @@ fn among(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Candidate> {
         })
     };
     cgroups.into_iter().filter_map(candidate).collect()
+}
+
+/// Returns whether a process in `cgroup` is part of a container of root.
+pub fn is_in_container(cgroup: &str) -> bool {
+    workload_cgroup(cgroup).is_some_and(|cgroup| !cgroup.ends_with(".service"))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! A workload joins a member if the two are connected, share written data or a service address, or are in one pod or Compose
 //! project; if the member requires it; or if it is bound to the member. The host's infrastructure, jobs and logins never join.
 
-pub(crate) mod candidates;
+pub mod candidates;
 mod endpoints;
 pub(crate) mod shared_data;
 
@@ -45,7 +45,7 @@ pub struct Linked {
     /// Why it was added, such as `it is connected to nginx.service`; `None` if it was named.
     pub reason: Option<String>,
     /// See [`pod::inits`].
-    pub(crate) pod: Vec<u32>,
+    pub pod: Vec<u32>,
 }
 
 /// Returns the services and root's containers among `targets`, and then those that belong to them.

@@ -2,15 +2,11 @@
 //! The side of a recall that was drained.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::api::migrate::Migrated;
 use crate::api::RecallNotes;
 use crate::api::RecallReport;
 use crate::api::Recalled;
 use crate::api::RecalledWorkload;
-use crate::drain::tickets::Departure;
-use crate::drain::tickets::Flags;
-use crate::drain::tickets::Tickets;
 use crate::peer;
 use crate::recall::messages::Claim;
 use crate::recall::messages::Fate;
@@ -18,6 +14,9 @@ use crate::recall::messages::Order;
 use crate::recall::messages::Wanted;
 use crate::recall::visitors;
 use crate::risks;
+use crate::tickets::Departure;
+use crate::tickets::Flags;
+use crate::tickets::Tickets;
 use crate::watch::watched;
 use crate::workload_call;
 use pmig_net::cancel::Cancel;
@@ -26,6 +25,7 @@ use pmig_proto::printable;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;

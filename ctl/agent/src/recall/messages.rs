@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What follows a [`pmig_proto::Purpose::Recall`].
 
-use crate::drain::tickets::Flags;
+use crate::tickets::Flags;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Body;
 use pmig_proto::Failure;

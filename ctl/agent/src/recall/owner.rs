@@ -2,17 +2,16 @@
 //! The side of a recall that has the processes.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::api::migrate::MigrateRequest;
 use crate::api::migrate::Migrated;
 use crate::commit::visits;
-use crate::drain::tickets::Tickets;
 use crate::plan::Plan;
 use crate::recall::messages::Claim;
 use crate::recall::messages::Fate;
 use crate::recall::messages::Order;
 use crate::recall::messages::Wanted;
 use crate::residents::JobInfo;
+use crate::tickets::Tickets;
 use crate::watch::watched;
 use crate::workload_call;
 use pmig_net::cancel::Cancel;
@@ -21,6 +20,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;

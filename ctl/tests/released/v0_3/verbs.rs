@@ -13,7 +13,7 @@ use pmig_agent::api::Request;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::RestoreRequest;
 use pmig_agent::cluster::api::Query;
-use pmig_agent::drain::report::Outcome;
+use pmig_drain::report::Outcome;
 use pmig_proto::*;
 use serde_json::json;
 use std::fs;

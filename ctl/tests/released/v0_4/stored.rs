@@ -6,7 +6,7 @@ use crate::golden;
 use crate::journal::entries;
 use crate::samples::id;
 use crate::v0_3::stored::assert_undo_log;
-use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::cordon::Cordon;
 use pmig_agent::journal::Journal;
 
 #[test]

@@ -10,7 +10,6 @@ use crate::host::destination::memory_limits;
 use crate::host::destination::workload;
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
-use crate::ties;
 use pmig_core::obstacle::destination::SQLITE_INODE;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
@@ -96,10 +95,10 @@ impl HostMachine {
                     .map_err(pmig_proto::system_error("the bridges"))?,
             );
             let table = self.ties.as_deref();
-            all.extend(ties::forwarding::takeover::published_conflicts(
+            all.extend(pmig_ties::forwarding::takeover::published_conflicts(
                 table, &tree,
             ));
-            ties::forwarding::takeover::excuse(table, &tree, &mut all);
+            pmig_ties::forwarding::takeover::excuse(table, &tree, &mut all);
             return Ok(reports(&all));
         }
         all.extend(memory_limits::check(self, &tree, survey)?);
@@ -137,17 +136,17 @@ impl HostMachine {
             });
         }
         all.extend(findings.into_iter().map(found));
-        ties::forwarding::takeover::excuse(self.ties.as_deref(), &tree, &mut all);
+        pmig_ties::forwarding::takeover::excuse(self.ties.as_deref(), &tree, &mut all);
         Ok(reports(&all))
     }
 
-    /// See [`ties::homefs::yield_to_homecoming`].
+    /// See [`pmig_ties::homefs::yield_to_homecoming`].
     pub(super) fn yield_to_homecoming(
         &self,
         tree: &Tree,
         order: &Order,
     ) -> Result<Option<OwnedFd>, Failure> {
-        let yielded = ties::homefs::yield_to_homecoming(
+        let yielded = pmig_ties::homefs::yield_to_homecoming(
             self.ties.as_deref(),
             tree.homefs.image.as_ref(),
             order,
@@ -161,7 +160,7 @@ impl HostMachine {
         is_confined: bool,
     ) -> Result<Vec<Found>, Failure> {
         if let Some(table) = &self.ties {
-            ties::locks::check(table, tree)
+            pmig_ties::locks::check(table, tree)
                 .map_err(pmig_proto::system_error("the locks of the file server"))?;
         }
         Ok(homefs::restore::decide(
@@ -173,7 +172,7 @@ impl HostMachine {
 
     fn is_home_of(&self, tree: &Tree) -> bool {
         let image = tree.homefs.image.as_ref();
-        image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image))
+        image.is_some_and(|image| pmig_ties::homefs::is_home(self.ties.as_deref(), image))
     }
 }
 

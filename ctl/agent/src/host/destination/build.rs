@@ -9,7 +9,6 @@ use crate::host::destination::build_error;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::machine::Captured;
-use crate::ties::forwarding::takeover;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_proto::Failure;
@@ -28,6 +27,7 @@ use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::restorer;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::PidNamespaceMode;
+use pmig_ties::forwarding::takeover;
 
 impl HostDestination {
     /// See [`crate::machine::Destination::build`].

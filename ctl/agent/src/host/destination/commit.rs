@@ -8,7 +8,6 @@ use crate::host::destination::VesselSession;
 use crate::host::parked::unrecorded;
 use crate::host::parked::HostParked;
 use crate::machine::Destination;
-use crate::ties::transition::Transition;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
@@ -16,6 +15,7 @@ use pmig_runtime::runtime::Entries;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::engine::proxy::StartedProxy;
 use pmig_state::undo_log::UndoLog;
+use pmig_ties::transition::Transition;
 use std::io;
 
 impl HostDestination {

@@ -2,9 +2,9 @@
 //! Connects to the home node for the directories that it serves.
 
 use crate::host::destination::HostDestination;
-use crate::ties::homefs::LinkedClient;
 use pmig_host::paths::path_of;
 use pmig_proto::Failure;
+use pmig_ties::homefs::LinkedClient;
 use std::io;
 
 const HOME_DIRECTORIES: &str = "the directories of the home node";

@@ -6,8 +6,6 @@ use crate::host::destination::build_error;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
-use crate::ties::homecoming::AwaitedDeputy;
-use crate::ties::locks;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -17,6 +15,8 @@ use pmig_state::resources::ties::homecoming::Homecoming;
 use pmig_state::resources::ties::listeners;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_sys::gone::is_shortage;
+use pmig_ties::homecoming::AwaitedDeputy;
+use pmig_ties::locks;
 use std::io;
 use std::mem;
 

@@ -9,7 +9,6 @@ use crate::host::source::moving_addresses;
 use crate::host::source::HostSource;
 use crate::host::source::SourceMemory;
 use crate::machine::Source;
-use crate::ties::transition::Transition;
 use pmig_host::addresses;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_proto::Failure;
@@ -20,6 +19,7 @@ use pmig_runtime::lifecycle::supervisor::LateClients;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_state::image;
+use pmig_ties::transition::Transition;
 use pmig_wire::inet::OUTSIDE;
 
 impl HostSource {

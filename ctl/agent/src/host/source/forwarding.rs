@@ -5,11 +5,6 @@ use crate::host::machine::HostMachine;
 use crate::host::source::frozen::Frozen;
 use crate::machine::Machine;
 use crate::plan::Plan;
-use crate::tie_table::forwarding::OutletRecord;
-use crate::tie_table::forwarding::WorkloadId;
-use crate::tie_table::table::TieTable;
-use crate::ties::forwarding::inlet;
-use crate::ties::forwarding::transition;
 use pmig_host::addresses;
 use pmig_host::found::Found;
 use pmig_proto::system_error;
@@ -29,6 +24,11 @@ use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
 use pmig_switchover::Workloads;
 use pmig_sys::process::copy_descriptor;
 use pmig_sys::setns;
+use pmig_ties::forwarding::inlet;
+use pmig_ties::forwarding::transition;
+use pmig_ties::forwarding_table::OutletRecord;
+use pmig_ties::forwarding_table::WorkloadId;
+use pmig_ties::table::TieTable;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -141,16 +141,10 @@ impl SourceForwarding {
             }
         }
         let destination = plan.destination.clone();
-        let record = OutletRecord {
-            id: frozen.migration,
-            workload: self.workload,
-            pid: frozen.pids.first().copied().unwrap_or(0),
-            destination: destination
-                .ok_or_else(|| failed(std::io::ErrorKind::NotConnected.into()))?,
-            ports: Vec::new(),
-            plan: None,
-            session: None,
-        };
+        let destination =
+            destination.ok_or_else(|| failed(std::io::ErrorKind::NotConnected.into()))?;
+        let pid = frozen.pids.first().copied().unwrap_or(0);
+        let record = OutletRecord::new(frozen.migration, self.workload, pid, destination);
         transition::depart(&self.table, record, self.plan).map_err(failed)
     }
 }

@@ -15,7 +15,6 @@ use crate::host::streams::Streams;
 use crate::plan::Goal;
 use crate::plan::Plan;
 use crate::survey::Survey;
-use crate::ties;
 use pmig_host::process;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
@@ -139,7 +138,7 @@ impl HostMachine {
         let root = tree.first().map_or(0, |image| image.host_pid());
         let export = Export::start(image, root)?;
         export.grant(tree)?;
-        ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
+        pmig_ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
         Ok(Some(export))
     }
 }

@@ -5,7 +5,6 @@ use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::source::frozen::Frozen;
-use crate::ties::transition::Transition;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_proto::Failure;
@@ -17,6 +16,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties::capture;
 use pmig_state::resources::ties::capture::Duty;
 use pmig_state::resources::ties::capture::TieFinder;
+use pmig_ties::transition::Transition;
 use pmig_wire::inet::MovedAddress;
 
 /// The ties of processes that had some at the survey. Others cannot get any, and pay nothing.

@@ -2,7 +2,6 @@
 //! Finds in a dry run what both hosts have changed. A migration finds that in the replicas, which a dry run lacks.
 
 use crate::agent::Agent;
-use crate::api::cluster::Answer;
 use crate::migrate::data::error_of;
 use crate::migrate::data::workload_of;
 use crate::migrate::data::workloads;
@@ -18,6 +17,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
+use pmig_proto::Answer;
 use pmig_proto::Failure;
 use pmig_proto::Purpose;
 use pmig_switchover::conflicts;

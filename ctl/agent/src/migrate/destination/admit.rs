@@ -14,7 +14,6 @@ use crate::policy::max_records;
 use crate::policy::Allowance;
 use crate::siblings::MAX_MEMBERS;
 use crate::survey::Survey;
-use crate::ties;
 use pmig_core::phase::Phase;
 use pmig_host::found::Found;
 use pmig_net::cancel::Cancel;
@@ -103,7 +102,7 @@ fn judge(
         }
     });
     let (found, unreachable) = thread::scope(|scope| {
-        let call = || ties::service::home_unreachable(agent, &survey.records, source);
+        let call = || pmig_ties::service::home_unreachable(agent, &survey.records, source);
         let call = is_allowed.then(|| scope.spawn(call));
         let found = agent.machine.receive(narrowed.as_ref().unwrap_or(survey));
         (

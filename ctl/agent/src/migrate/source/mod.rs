@@ -29,8 +29,6 @@ use crate::peer;
 use crate::plan::Plan;
 use crate::renumbering::Renumbering;
 use crate::survey::Survey;
-use crate::tie_table::forwarding::standby::StandbyGuard;
-use crate::ties;
 use pmig_core::phase::Phase;
 use pmig_host::process;
 use pmig_host::process_tree;
@@ -54,6 +52,7 @@ use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
 use pmig_sys::kernel::PageTotals;
+use pmig_ties::forwarding_table::standby::StandbyGuard;
 use std::net::IpAddr;
 
 fn migrate_once(
@@ -200,7 +199,8 @@ impl SourceRun<'_> {
         let failure = match self.move_to(&peer, plan) {
             Ok(mut migrated) => {
                 migrated.report.phases = self.phases.into_times();
-                migrated.relay_failures = ties::requests::failures_of(self.agent, self.migration);
+                migrated.relay_failures =
+                    pmig_ties::requests::failures_of(self.agent, self.migration);
                 return Ok(migrated);
             }
             Err(failure) => failure,

@@ -17,7 +17,7 @@ use crate::migrate::source::Tuning;
 use crate::options::for_size;
 use crate::peer;
 use crate::peer::connect_for;
-use crate::ties::forwarding::standby;
+use crate::workload_call;
 use pmig_core::phase::Phase;
 use pmig_proto::Failure;
 use pmig_proto::HeadStart;
@@ -27,6 +27,8 @@ use pmig_proto::Purpose;
 use pmig_proto::Wanted;
 use pmig_state::memory::page_store::PageStore;
 use pmig_sys::kernel::PageTotals;
+use pmig_ties::forwarding::standby;
+use std::io;
 
 impl SourceRun<'_> {
     /// Prepares both sides, begins the pre-copy meanwhile, and sends a first copy of the files that the destination needs.
@@ -62,8 +64,12 @@ impl SourceRun<'_> {
             )?;
             self.resources.data.converge(phases)?;
             // Not earlier: on the destination it could take the PID of a process that arrives.
-            if survey.leaves_a_port() {
-                self.resources.standby = standby::begin(agent, migration, &self.address);
+            if let Some(table) = agent.machine.ties().filter(|_| survey.leaves_a_port()) {
+                let (transport, address) = (agent.transport.clone(), self.address.clone());
+                let call =
+                    move || workload_call::call(transport.as_ref(), &address, Purpose::Forwarding);
+                self.resources.standby =
+                    standby::begin(&table, migration, move || call().map_err(io::Error::other));
             }
             if let Some(member) = &plan.member {
                 self.group.agree(true, cancel)?;

@@ -1,0 +1,438 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps through a reboot all that the users of suspended views own in /tmp and /dev/shm. A job may open any of it later.
+//!
+//! Each user's files are archived once, after the last server is suspended, and are back before the first resumes. `tar` runs
+//! with the user's rights, and nothing that exists is replaced.
+
+use crate::record::Record;
+use crate::table::TieTable;
+use nix::errno::Errno;
+use nix::fcntl::renameat2;
+use nix::fcntl::RenameFlags;
+use nix::sys::statvfs::fstatvfs;
+use nix::unistd::geteuid;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::HashSet;
+use std::fs;
+use std::fs::File;
+use std::fs::Permissions;
+use std::io;
+use std::io::Read;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
+
+const TMP: &str = "/tmp";
+const SHM: &str = "/dev/shm";
+/// The extensions of a [`Request`], and of its archive before and after that is complete.
+const REQUEST: &str = "tmp-files";
+const PARTIAL: &str = "tar.new";
+const COMPLETE: &str = "tar";
+/// [`PARTIAL`] in release 0.8.0.
+const OLD_PARTIAL: &str = "partial";
+/// Less than the agent's `TimeoutStopSec=`.
+const TIMEOUT: &str = "60s";
+
+/// Lists the entries of the UID that follows, but none below another user's directory. Sockets hold no data.
+const FIND: &str = "find . -mindepth 1 -xdev -ignore_readdir_race ( -path ./systemd-private-* -o -path ./.pmig-* -o -type s -o ! -uid";
+const TAR: &str = "tar --file=- --xattrs --acls --numeric-owner";
+
+/// Stored as JSON before the archive, so that the next boot reports a missing one.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    id: MigrationId,
+    user: FileUser,
+    /// The job for which a failure is reported.
+    migration: MigrationId,
+    pid: u32,
+    /// Whether it is for [`SHM`].
+    #[serde(default)]
+    is_shm: bool,
+}
+
+/// Has [`save_all`] archive the files of `user`.
+pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io::Result<()> {
+    for is_shm in [false, true] {
+        let id = MigrationId::random().map_err(io::Error::other)?;
+        let request = Request {
+            id,
+            user: user.clone(),
+            migration: record.migration,
+            pid: record.pid(),
+            is_shm,
+        };
+        if request.directory().try_exists()? {
+            let path = table.directory().join(format!("{id}.{REQUEST}"));
+            atomic_file::replace(
+                &path,
+                &serde_json::to_vec(&request)?,
+                0o600,
+                Durability::Full,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn save_all(table: &TieTable) {
+    // Time and space may run out, and /tmp matters more.
+    for is_shm in [false, true] {
+        let mut users = HashSet::new();
+        for_each_request(table, |request, path| {
+            if request.is_shm != is_shm {
+                return Ok(());
+            }
+            match users.insert(request.user.uid) {
+                true => request.save(request.directory(), path),
+                false => fs::remove_file(path),
+            }
+        });
+    }
+    for_each_request(table, |request, _| {
+        let other = (!request.is_shm).then(|| format!("/run/user/{}", request.user.uid));
+        request.require_none_left(request.directory(), other.as_deref())
+    });
+}
+
+pub(super) fn restore_all(table: &TieTable) {
+    for_each_request(table, |request, path| {
+        // A later attempt would bring back files that the jobs have deleted since.
+        request
+            .restore(request.directory(), path)
+            .and(fs::remove_file(path))
+    });
+}
+
+fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> io::Result<()>) {
+    let mut run = || -> io::Result<()> {
+        for entry in fs::read_dir(table.directory())
+            .unless_gone()?
+            .into_iter()
+            .flatten()
+        {
+            let path = entry?.path();
+            if path
+                .extension()
+                .is_some_and(|extension| extension == REQUEST)
+            {
+                let request: Request = serde_json::from_slice(&fs::read(&path)?)?;
+                if let Err(error) = work(&request, &path) {
+                    let text = format!(
+                        "the temporary files of UID {} ({}): {error}",
+                        request.user.uid,
+                        request.directory().display()
+                    );
+                    table.failures.report(request.migration, request.pid, &text);
+                }
+            }
+        }
+        Ok(())
+    };
+    if let Err(error) = run() {
+        let text = format!("cannot keep files in /tmp through a reboot: {error}");
+        table.failures.report(MigrationId::HIDDEN, 0, &text);
+    }
+}
+
+impl Request {
+    fn directory(&self) -> &'static Path {
+        Path::new(if self.is_shm { SHM } else { TMP })
+    }
+
+    /// Returns a command that runs as the user in `directory`.
+    fn command(&self, directory: &Path, words: &str) -> Command {
+        let FileUser {
+            uid, gid, groups, ..
+        } = &self.user;
+        let mut command = Command::new("timeout");
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .args(["--signal=KILL", TIMEOUT]);
+        if *uid != geteuid().as_raw() {
+            let groups = Vec::from_iter(groups.iter().chain([gid]).map(u32::to_string)).join(",");
+            command.arg("setpriv").args([
+                format!("--reuid={uid}"),
+                format!("--regid={gid}"),
+                format!("--groups={groups}"),
+            ]);
+        }
+        command.args(words.split(' ')).current_dir(directory);
+        command
+    }
+
+    /// Returns the file that shows whether a boot has emptied `tmp`.
+    fn marker(&self, tmp: &Path) -> PathBuf {
+        tmp.join(format!(".pmig-{}", self.id))
+    }
+
+    /// Writes the archive beside `path`.
+    fn save(&self, tmp: &Path, path: &Path) -> io::Result<()> {
+        File::create_new(self.marker(tmp))?;
+        let mut is_exact = false;
+        atomic_file::replace_with(
+            &path.with_extension(COMPLETE),
+            0o600,
+            Durability::Full,
+            |archive| {
+                is_exact = self.write(tmp, archive)?;
+                Ok(())
+            },
+        )?;
+        match is_exact {
+            true => Ok(()),
+            false => Err(io::Error::other("another process changed some while they were archived, and those changes may be lost")),
+        }
+    }
+
+    /// Uses at most half of the free space. Returns whether no file or xattr has changed while it was read.
+    fn write(&self, tmp: &Path, archive: &mut File) -> io::Result<bool> {
+        let space = fstatvfs(&*archive)?;
+        let limit = space
+            .blocks_available()
+            .saturating_mul(space.fragment_size())
+            / 2;
+        let mut find = self
+            .command(
+                tmp,
+                &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
+            )
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut tar = self
+            .command(
+                tmp,
+                &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
+            )
+            .stdin(find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let output = tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let copied = io::copy(&mut output.take(limit), archive);
+        let (listed, archived) = (find.wait()?, tar.wait()?);
+        if copied? == limit {
+            return Err(io::Error::other("the state directory has no room for them"));
+        }
+        // 1 says that a file has changed meanwhile, which no suspended job has done.
+        if !listed.success() || !matches!(archived.code(), Some(0 | 1)) {
+            return Err(io::Error::other(format!(
+                "cannot archive them (find: {listed}, tar: {archived})"
+            )));
+        }
+        Ok(archived.success())
+    }
+
+    /// Fails if the user has data below another's directory in `tmp`, or in the directory `other`.
+    fn require_none_left(&self, tmp: &Path, other: Option<&str>) -> io::Result<()> {
+        let uid = self.user.uid;
+        let first =
+            format!("-xdev -name systemd* -prune -o -type f -uid {uid} -size +0 -print -quit");
+        let mut examples = Vec::new();
+        let below = format!("{FIND} {uid} ) -prune -type d -exec find {{}} {first} ;");
+        let elsewhere = other.map(|other| format!("find {other} {first}"));
+        for words in [below].into_iter().chain(elsewhere) {
+            // Its status only tells that some directories are missing, or closed to the user.
+            let found = self.command(tmp, &words).output()?.stdout;
+            if let Some(path) = String::from_utf8_lossy(&found).lines().next() {
+                examples.push(
+                    tmp.join(path.trim_start_matches("./"))
+                        .display()
+                        .to_string(),
+                );
+            }
+        }
+        match examples.is_empty() {
+            true => Ok(()),
+            false => Err(io::Error::other(format!(
+                "some are not kept through a reboot, such as {}",
+                examples.join(" and ")
+            ))),
+        }
+    }
+
+    fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
+        let [partial, complete] =
+            [PARTIAL, COMPLETE].map(|extension| path.with_extension(extension));
+        fs::rename(path.with_extension(OLD_PARTIAL), &partial).unless_gone()?;
+        let marker = self.marker(tmp);
+        if fs::symlink_metadata(&marker)
+            .unless_gone()?
+            .is_some_and(|status| status.uid() == geteuid().as_raw())
+        {
+            return [partial, complete, marker]
+                .iter()
+                .try_for_each(|file| fs::remove_file(file).unless_gone().map(drop));
+        }
+        let Some(archive) = File::open(&complete).unless_gone()? else {
+            return Err(io::Error::other(match partial.try_exists()? {
+                true => format!(
+                    "only some were saved, in the tar file {}",
+                    partial.display()
+                ),
+                false => "they were not saved before the reboot".to_owned(),
+            }));
+        };
+        self.extract(tmp, archive).map_err(|error| {
+            io::Error::other(format!("{error}; all are in {}", complete.display()))
+        })?;
+        fs::remove_file(complete)
+    }
+
+    /// Uses a new directory, since another user may have taken a name in `tmp`.
+    fn extract(&self, tmp: &Path, archive: File) -> io::Result<()> {
+        let staging = tempfile::Builder::new()
+            .prefix(".pmig-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(tmp)?;
+        let (from, to) = (File::open(staging.path())?, File::open(tmp)?);
+        // The user can rename it.
+        let pinned = PathBuf::from(procfs::path::own_fd(from.as_raw_fd()));
+        fchown(&from, Some(self.user.uid), None)?;
+        let words =
+            format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore --warning=no-timestamp");
+        let output = self.command(&pinned, &words).stdin(archive).output()?;
+        let (status, messages) = (output.status, String::from_utf8_lossy(&output.stderr));
+        let warning = messages.lines().next();
+        if !status.success() {
+            return Err(io::Error::other(format!(
+                "cannot extract them ({status}): {}",
+                warning.unwrap_or("tar has failed")
+            )));
+        }
+        // tar only warns of an xattr or ACL that it cannot set.
+        let mut result = warning.map_or(Ok(()), |text| Err(io::Error::other(text)));
+        for entry in fs::read_dir(&pinned)?.collect::<io::Result<Vec<_>>>()? {
+            let name = entry.file_name();
+            match renameat2(
+                &from,
+                name.as_os_str(),
+                &to,
+                name.as_os_str(),
+                RenameFlags::RENAME_NOREPLACE,
+            ) {
+                Ok(()) => {}
+                // The boot creates empty directories, such as .X11-unix.
+                Err(Errno::EEXIST) if fs::remove_dir(entry.path()).is_ok() => {}
+                Err(errno) => {
+                    result = Err(io::Error::other(format!(
+                        "cannot restore {}: {}",
+                        name.to_string_lossy(),
+                        errno.desc()
+                    )))
+                }
+            }
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_sys::xattr;
+    use std::ffi::CString;
+    use std::os::fd::AsFd;
+    use std::os::unix::ffi::OsStrExt;
+    use tempfile::tempdir;
+
+    fn saved(tmp: &Path, path: &Path) -> io::Result<Request> {
+        let (id, user) = (
+            MigrationId::HIDDEN,
+            FileUser {
+                uid: geteuid().as_raw(),
+                ..FileUser::default()
+            },
+        );
+        let request = Request {
+            id,
+            user,
+            migration: id,
+            pid: 0,
+            is_shm: false,
+        };
+        request.save(tmp, path).map(|()| request)
+    }
+
+    #[test]
+    fn closed_files_return_with_links_and_xattrs_and_replace_nothing() -> io::Result<()> {
+        let directories = [tempdir()?, tempdir()?, tempdir()?];
+        let [old, new, state] = directories.each_ref().map(|directory| directory.path());
+        fs::create_dir(old.join("job"))?;
+        fs::write(old.join("job/closed"), "kept")?;
+        fs::hard_link(old.join("job/closed"), old.join("link"))?;
+        xattr::set(File::open(old.join("link"))?.as_fd(), c"user.a", b"b")?;
+        fs::write(old.join("taken"), "old")?;
+        fs::write(new.join("taken"), "new")?;
+        let path = state.join("request");
+        let error = saved(old, &path)?
+            .restore(new, &path)
+            .expect_err("a name is taken");
+        assert!(
+            error.to_string().starts_with("cannot restore taken"),
+            "{error}"
+        );
+        assert!(path.with_extension(COMPLETE).exists());
+        assert_eq!(fs::read(new.join("taken"))?, b"new");
+        assert_eq!(fs::read(new.join("job/closed"))?, b"kept");
+        assert_eq!(fs::metadata(new.join("link"))?.nlink(), 2);
+        let link = CString::new(new.join("link").as_os_str().as_bytes())?;
+        assert_eq!(xattr::value(&link, c"user.a")?, Some(b"b".to_vec()));
+        Ok(())
+    }
+
+    #[test]
+    fn an_xattr_that_cannot_be_restored_is_reported_and_stays_in_the_archive() -> io::Result<()> {
+        let (old, new, state) = (tempdir()?, tempdir()?, tempdir()?);
+        fs::write(old.path().join("file"), "kept")?;
+        let path = state.path().join("request");
+        let (request, archive) = (saved(old.path(), &path)?, path.with_extension(COMPLETE));
+        let name = "x".repeat(300);
+        let words = format!("{TAR} --create --pax-option=SCHILY.xattr.user.{name}:=b file");
+        fs::write(
+            &archive,
+            request.command(old.path(), &words).output()?.stdout,
+        )?;
+        let error = request.restore(new.path(), &path).expect_err("a long name");
+        assert!(error.to_string().contains(&name), "{error}");
+        assert_eq!(fs::read(new.path().join("file"))?, b"kept");
+        assert!(archive.exists());
+        Ok(())
+    }
+
+    #[test]
+    fn data_on_another_tmpfs_is_named() -> io::Result<()> {
+        let (tmp, other, state) = (tempdir()?, tempdir()?, tempdir()?);
+        fs::write(tmp.path().join("kept"), "data")?;
+        let request = saved(tmp.path(), &state.path().join("request"))?;
+        let check = || request.require_none_left(tmp.path(), other.path().to_str());
+        check()?;
+        fs::write(other.path().join("lost"), "data")?;
+        let error = check().expect_err("a file is left");
+        assert!(error.to_string().ends_with("/lost"), "{error}");
+        Ok(())
+    }
+
+    #[test]
+    fn nothing_returns_to_a_directory_that_has_outlived_the_reboot() -> io::Result<()> {
+        let (tmp, state) = (tempdir()?, tempdir()?);
+        let (file, path) = (tmp.path().join("deleted"), state.path().join("request"));
+        fs::write(&file, "old")?;
+        let request = saved(tmp.path(), &path)?;
+        fs::remove_file(file)?;
+        request.restore(tmp.path(), &path)?;
+        assert_eq!(fs::read_dir(&tmp)?.chain(fs::read_dir(&state)?).count(), 0);
+        Ok(())
+    }
+}
