@@ -70,7 +70,7 @@ impl MemberPlan {
             .iter_mut()
             .filter(|obstacle| obstacle.refuses() && obstacle.side != Side::Both)
         {
-            refusal.message = format!("{}: {}", self.name, refusal.message);
+            refusal.set_member(&self.name);
         }
         obstacles.splice(..0, self.note());
     }

@@ -10,7 +10,6 @@ use pmig_agent::plumbing::is_system_daemon;
 use pmig_agent::plumbing::SESSION_SLICE;
 use pmig_host::process::ProcessFacts;
 use pmig_runtime::systemd::service::name_of;
-use std::collections::HashMap;
 
 /// Returns whether a system daemon is selected only implicitly, by `--system` or by the cgroup of a slice.
 fn is_unnamed_daemon(process: &ProcessFacts, criteria: &Criteria) -> bool {
@@ -22,9 +21,8 @@ fn is_unnamed_daemon(process: &ProcessFacts, criteria: &Criteria) -> bool {
         && !criteria.cgroups.iter().any(names_unit)
 }
 
-/// Deselects the host's own daemons in `choices`, and returns the reasons by PID.
-pub(crate) fn spare(choices: &mut [Choice], criteria: &Criteria) -> HashMap<u32, &'static str> {
-    let mut spared = HashMap::new();
+/// Deselects the host's own daemons in `choices`.
+pub(crate) fn spare(choices: &mut [Choice], criteria: &Criteria) {
     for choice in choices {
         // Those that are left anyway too, so that the plan can tell which of them `--system` would take.
         let (Choice::Selected(process) | Choice::Left(process, LeftAlone::SystemDaemon)) = choice
@@ -40,11 +38,9 @@ pub(crate) fn spare(choices: &mut [Choice], criteria: &Criteria) -> HashMap<u32,
             path => name_of(path).and_then(|unit| plumbing::role_of_process(unit, &process.comm)),
         };
         if let Some(why) = why {
-            spared.insert(process.pid, why);
-            *choice = Choice::Left(process.clone(), LeftAlone::SystemDaemon);
+            *choice = Choice::Left(process.clone(), LeftAlone::Plumbing(why));
         }
     }
-    spared
 }
 
 #[cfg(test)]

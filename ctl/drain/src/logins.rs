@@ -6,20 +6,15 @@ use crate::selection::Criteria;
 use crate::selection::LeftAlone;
 use pmig_agent::plumbing::LOGIN_SERVERS;
 use pmig_host::process::ProcessFacts;
-use std::collections::HashMap;
 use std::collections::HashSet;
 
-/// Deselects the servers and login shells in `choices` that were not named, and returns the reasons by PID.
-pub(crate) fn spare(
-    choices: &mut [Choice],
-    processes: &[ProcessFacts],
-    criteria: &Criteria,
-) -> HashMap<u32, &'static str> {
+/// Deselects the servers and login shells in `choices` that were not named.
+pub(crate) fn spare(choices: &mut [Choice], processes: &[ProcessFacts], criteria: &Criteria) {
     let servers = processes
         .iter()
         .filter(|one| LOGIN_SERVERS.contains(&one.comm.as_str()));
     let servers: HashSet<u32> = servers.map(|one| one.pid).collect();
-    let mut spared = HashMap::new();
+
     for choice in choices {
         let Choice::Selected(process) = choice else {
             continue;
@@ -34,16 +29,15 @@ pub(crate) fn spare(
             true if servers.contains(&process.parent) => "it is a login shell",
             _ => continue,
         };
-        spared.insert(process.pid, why);
-        *choice = Choice::Left(process.clone(), LeftAlone::SystemDaemon);
+        *choice = Choice::Left(process.clone(), LeftAlone::Plumbing(why));
     }
-    spared
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::selection::trees;
+    use std::collections::HashMap;
 
     #[test]
     fn the_jobs_of_a_login_move_without_it() {

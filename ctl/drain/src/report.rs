@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The report of a drain.
 
+use pmig_agent::api::migrate::Remark;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use serde::Serialize;
-
-/// Why a service is left alone that `--system` would take.
-pub const SYSTEM_DAEMON: &str = "a system daemon";
 
 /// The actual or planned outcome for one process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -82,6 +80,9 @@ pub struct Item {
     /// The service or container that it stands for, or the daemon that it is left with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
+    /// Whether it is left alone only for lack of `--system`.
+    #[serde(skip)]
+    pub is_unselected_daemon: bool,
     /// Set if it is a member of the drain's group.
     #[serde(skip)]
     pub(crate) member: Option<Target>,
@@ -99,7 +100,7 @@ pub struct Item {
     pub obstacles: Vec<ObstacleReport>,
     /// The notes of its migration that have no code.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<String>,
+    pub notes: Vec<Remark>,
 }
 
 impl Item {
@@ -113,6 +114,7 @@ impl Item {
             resident_bytes: process.resident,
             processes: 1,
             workload: None,
+            is_unselected_daemon: false,
             member: None,
             planned: None,
             destination: None,

@@ -7,7 +7,6 @@ use crate::logins;
 use crate::report::DrainReport;
 use crate::report::Item;
 use crate::report::Outcome;
-use crate::report::SYSTEM_DAEMON;
 use crate::selection::select;
 use crate::selection::trees;
 use crate::selection::with_relatives;
@@ -49,8 +48,8 @@ impl Drain {
     ) -> Result<Self, Failure> {
         let mut items = Vec::new();
         let mut choices = select(processes, criteria, own);
-        let mut spared = infrastructure::spare(&mut choices, criteria);
-        spared.extend(logins::spare(&mut choices, processes, criteria));
+        infrastructure::spare(&mut choices, criteria);
+        logins::spare(&mut choices, processes, criteria);
         let roots = trees(&choices);
         let roots: Vec<_> = processes
             .iter()
@@ -92,17 +91,18 @@ impl Drain {
                     Item::new(&process, Outcome::Refused, vec![found.report()])
                 }
                 Choice::Left(process, reason) => {
-                    let is_daemon = matches!(reason, LeftAlone::SystemDaemon | LeftAlone::Excepted)
-                        && process.cgroup.starts_with("/system.slice/");
+                    let is_daemon = matches!(
+                        reason,
+                        LeftAlone::SystemDaemon | LeftAlone::Plumbing(_) | LeftAlone::Excepted
+                    ) && process.cgroup.starts_with("/system.slice/");
                     let workload = service::name_of(&process.cgroup)
                         .filter(|_| is_daemon)
                         .map(str::to_owned);
+                    let is_unselected_daemon = reason == LeftAlone::SystemDaemon;
                     let reason = match reason {
                         LeftAlone::Protected(found) => found.message,
-                        LeftAlone::SystemDaemon => match spared.get(&process.pid) {
-                            Some(why) => format!("belongs to this host: {why}"),
-                            None => SYSTEM_DAEMON.to_owned(),
-                        },
+                        LeftAlone::SystemDaemon => "a system daemon".to_owned(),
+                        LeftAlone::Plumbing(why) => format!("belongs to this host: {why}"),
                         LeftAlone::Excepted => "excepted".to_owned(),
                         LeftAlone::OwnSession => {
                             "part of the session that drain was started from".to_owned()
@@ -110,6 +110,7 @@ impl Drain {
                     };
                     Item {
                         workload,
+                        is_unselected_daemon,
                         ..Item::new(&process, Outcome::LeftAlone { reason }, Vec::new())
                     }
                 }
@@ -322,7 +323,7 @@ mod tests {
             for (pid, _) in members {
                 self.migrate(*pid, to, is_dry).map_err(|mut failure| {
                     for refusal in &mut failure.obstacles {
-                        refusal.message.insert_str(0, &format!("w{pid}: "));
+                        refusal.set_member(&format!("w{pid}"));
                     }
                     failure
                 })?;

@@ -36,6 +36,8 @@ pub enum LeftAlone {
     Protected(Found),
     /// It is a system daemon and was not named by PID or cgroup.
     SystemDaemon,
+    /// It belongs to the host, for this reason, and was not named.
+    Plumbing(&'static str),
     /// It is in the session that the drain was started from, and was not named by PID.
     OwnSession,
     /// It is excepted, or an ancestor or descendant of one that is: a process takes its descendants along.

@@ -364,11 +364,9 @@ fn has_stayed(group: &[&mut Item]) -> bool {
 
 /// Returns whether a member is the cause for which its group has stayed.
 fn holds_back(item: &Item) -> bool {
-    match (&item.outcome, &item.workload) {
-        (Outcome::Failed { failure }, Some(name)) => {
-            failure.message.starts_with(&format!("{name}: "))
-        }
-        (outcome, _) => *outcome == Outcome::Refused,
+    match &item.outcome {
+        Outcome::Failed { failure } => failure.member.is_some() && failure.member == item.workload,
+        outcome => *outcome == Outcome::Refused,
     }
 }
 
@@ -390,15 +388,12 @@ fn hold_back(group: &mut [&mut Item], failure: &Failure) {
         .iter()
         .filter(|obstacle| is_refused && obstacle.refuses())
     {
-        let is_its = |name: &String| refusal.message.starts_with(&format!("{name}: "));
-        let index = group
-            .iter()
-            .position(|item| item.workload.as_ref().is_some_and(is_its));
-        // One without a name, such as an unsuitable CPU, concerns all.
-        for (_, item) in group
+        let is_named = |item: &Item| refusal.member.is_some() && refusal.member == item.workload;
+        // One without a member, such as an unsuitable CPU, concerns all.
+        let concerns_all = !group.iter().any(|item| is_named(item));
+        for item in group
             .iter_mut()
-            .enumerate()
-            .filter(|(own, _)| index.is_none_or(|index| index == *own))
+            .filter(|item| concerns_all || is_named(item))
         {
             item.outcome = Outcome::Refused;
             item.obstacles.push(refusal.clone());

@@ -61,6 +61,7 @@ impl Found {
                 Severity::Note
             },
             side,
+            member: None,
         }
     }
 }
@@ -99,6 +100,7 @@ mod tests {
             hint: String::new(),
             severity: Severity::Refusal,
             side: Side::Destination,
+            member: None,
         };
         assert!(Found::from(&report).refuses());
         assert!(Found::from(&report).message.contains("from-the-future"));

@@ -4,8 +4,10 @@
 use std::fmt;
 use std::io;
 
+use serde::ser::SerializeStruct;
 use serde::Deserialize;
 use serde::Serialize;
+use serde::Serializer;
 
 use crate::exit_status::ExitStatus;
 
@@ -182,8 +184,30 @@ impl fmt::Display for FailureCode {
     }
 }
 
+/// Implements `Serialize` for a struct with these fields and then `member`. JSON leaves that out: its message names the member.
+macro_rules! serialize_with_member {
+    ($type:ident: $($field:ident),*) => {
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let has_member = !serializer.is_human_readable();
+                let Self { $($field,)* member } = self;
+                let count = [$(stringify!($field)),*].len() + usize::from(has_member);
+                let mut fields = serializer.serialize_struct(stringify!($type), count)?;
+                $(fields.serialize_field(stringify!($field), $field)?;)*
+                if has_member {
+                    fields.serialize_field("member", member)?;
+                }
+                fields.end()
+            }
+        }
+    };
+}
+
+serialize_with_member!(ObstacleReport: code, object, message, hint, severity, side);
+serialize_with_member!(Failure: code, owner, phase, side, message, obstacles);
+
 /// One obstacle, as it is displayed and sent.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize)]
 pub struct ObstacleReport {
     /// Stable kebab-case code.
     pub code: String,
@@ -197,6 +221,8 @@ pub struct ObstacleReport {
     pub severity: Severity,
     /// The host that reports it.
     pub side: Side,
+    /// The member of a group that it refuses, unless it concerns all.
+    pub member: Option<String>,
 }
 
 impl ObstacleReport {
@@ -207,8 +233,26 @@ impl ObstacleReport {
             object: printable(&self.object),
             message: printable(&self.message),
             hint: printable(&self.hint),
+            member: self.member.as_deref().map(printable),
             ..self
         }
+    }
+
+    /// Attributes it to the member `name` of a group.
+    pub fn set_member(&mut self, name: &str) {
+        self.message = format!("{name}: {}", self.message);
+        self.member = Some(name.to_owned());
+    }
+
+    /// Undoes [`Self::set_member`], for a place that names the member anyway.
+    pub fn without_member(mut self) -> Self {
+        let label = self.member.take().map_or(0, |name| name.len() + 2);
+        self.message = self
+            .message
+            .get(label..)
+            .unwrap_or(&self.message)
+            .to_owned();
+        self
     }
 
     /// Whether it stops the migration.
@@ -246,6 +290,7 @@ pub fn listed(mut obstacles: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
             hint: String::new(),
             severity: first.severity,
             side: first.side,
+            member: None,
         });
     }
     obstacles
@@ -291,7 +336,7 @@ impl fmt::Display for Side {
 }
 
 /// A failed operation: its cause, and which host owns the process afterwards.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
     /// What went wrong.
@@ -306,6 +351,8 @@ pub struct Failure {
     pub message: String,
     /// The obstacles, if they are the cause.
     pub obstacles: Vec<ObstacleReport>,
+    /// The member of a group that has failed first.
+    pub member: Option<String>,
 }
 
 impl FailureCode {
@@ -329,18 +376,24 @@ impl Failure {
             side: None,
             message: message.into(),
             obstacles: Vec::new(),
+            member: None,
         }
     }
 
     /// Creates the failure for a process that `obstacles` keep from being migrated.
     pub fn not_movable(obstacles: Vec<ObstacleReport>) -> Self {
+        Self::cannot_be("moved", obstacles)
+    }
+
+    /// Like [`Self::not_movable`] for a process that cannot be `done`, such as "saved".
+    pub fn cannot_be(done: &str, obstacles: Vec<ObstacleReport>) -> Self {
         let refusals: Vec<&ObstacleReport> = obstacles
             .iter()
             .filter(|obstacle| obstacle.refuses())
             .collect();
         let message = match refusals.as_slice() {
-            [one] => format!("the process cannot be moved: {}", one.message),
-            many => format!("the process cannot be moved: {} obstacles", many.len()),
+            [only] => format!("the process cannot be {done}: {}", only.message),
+            many => format!("the process cannot be {done}: {} obstacles", many.len()),
         };
         Self {
             obstacles: listed(obstacles),
@@ -348,9 +401,10 @@ impl Failure {
         }
     }
 
-    /// Makes [`Self::not_movable`] say that the process cannot be `done`, such as "saved".
-    pub fn in_other_words(mut self, done: &str) -> Self {
-        self.message = self.message.replacen("moved", done, 1);
+    /// Attributes it to the member `name` of a group.
+    pub fn of_member(mut self, name: &str) -> Self {
+        self.message = format!("{name}: {}", self.message);
+        self.member = Some(name.to_owned());
         self
     }
 
@@ -378,6 +432,7 @@ impl Failure {
     pub fn sanitized(self) -> Self {
         Self {
             phase: printable(&self.phase),
+            member: self.member.as_deref().map(printable),
             message: printable(&self.message),
             obstacles: self
                 .obstacles
@@ -430,6 +485,7 @@ mod tests {
             hint: String::new(),
             severity,
             side: Side::Source,
+            member: None,
         };
         let mut all: Vec<_> = (0..10_000)
             .map(|number| report(number, Severity::Note))
@@ -453,5 +509,33 @@ mod tests {
             let json = serde_json::to_string(code).expect("a unit variant");
             assert_eq!(json, format!("\"{}\"", code.name()));
         }
+    }
+
+    #[test]
+    fn the_member_travels_in_messages_and_is_no_json_key() {
+        let mut refusal = ObstacleReport {
+            code: "code".into(),
+            object: String::new(),
+            message: "a: b".into(),
+            hint: String::new(),
+            severity: Severity::Refusal,
+            side: Side::Source,
+            member: None,
+        };
+        let bare = refusal.clone();
+        refusal.set_member("db.service");
+        let failure = Failure {
+            obstacles: vec![refusal.clone()],
+            ..Failure::new(FailureCode::Busy, "later")
+        }
+        .of_member("db.service");
+        let bytes = postcard::to_stdvec(&failure).expect("encoded");
+        assert_eq!(postcard::from_bytes(&bytes), Ok(failure.clone()));
+        let json = serde_json::to_string(&failure).expect("encoded");
+        assert!(
+            json.contains("db.service: a: b") && !json.contains("member"),
+            "{json}"
+        );
+        assert_eq!(refusal.without_member(), bare);
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::cli::obstacles;
 use crate::cmd::table;
+use pmig_agent::api::migrate::Remark;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_proto::printable;
@@ -76,8 +77,8 @@ struct Note {
 pub(super) struct Notes(BTreeMap<Note, Vec<String>>);
 
 impl Notes {
-    /// Adds the notes of one migration. Those of a group have no `job`, and its `remarks` begin with the name of a member.
-    pub(super) fn add(&mut self, job: Option<&str>, found: &[ObstacleReport], remarks: &[String]) {
+    /// Adds the notes of one migration. Those of a group have no `job`.
+    pub(super) fn add(&mut self, job: Option<&str>, found: &[ObstacleReport], remarks: &[Remark]) {
         let coded = found.iter().filter(|note| !note.refuses()).map(|note| {
             let note = Note {
                 subject: Subject::of(note),
@@ -88,16 +89,13 @@ impl Notes {
             (note, job)
         });
         let uncoded = remarks.iter().map(|remark| {
-            let of_member = remark
-                .split_once(": ")
-                .filter(|(name, _)| name.ends_with(".service") || name.starts_with("container:"));
             let note = Note {
                 subject: Subject::Decision,
                 code: String::new(),
-                text: of_member.map_or(&**remark, |(_, text)| text).to_owned(),
+                text: remark.text.clone(),
                 object: String::new(),
             };
-            (note, of_member.map(|(name, _)| name).or(job))
+            (note, remark.member.as_deref().or(job))
         });
         for (note, name) in coded.chain(uncoded) {
             let names = self.0.entry(note).or_default();
@@ -198,8 +196,12 @@ mod tests {
     #[test]
     fn a_note_of_several_workloads_is_printed_once_without_escapes() {
         let mut notes = Notes::default();
-        notes.add(Some("make (7)"), &[], &["cannot read /\x1b[2J".into()]);
-        notes.add(None, &[], &["db.service: cannot read /\x1b[2J".into()]);
+        let remark = |member: Option<&str>| Remark {
+            member: member.map(str::to_owned),
+            text: "cannot read /\x1b[2J".into(),
+        };
+        notes.add(Some("make (7)"), &[], &[remark(None)]);
+        notes.add(None, &[], &[remark(Some("db.service"))]);
         assert_eq!(
             text(|out| notes.write_brief(out, 1)),
             "Note: make (7), db.service: cannot read /\u{fffd}[2J\n"

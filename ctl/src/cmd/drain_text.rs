@@ -7,9 +7,9 @@ use crate::cmd::table;
 use pmig_drain::report::DrainReport;
 use pmig_drain::report::Item;
 use pmig_drain::report::Outcome;
-use pmig_drain::report::SYSTEM_DAEMON;
 use pmig_proto::printable;
 use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
 use std::collections::BTreeSet;
 use std::io;
 use std::io::Write;
@@ -36,13 +36,13 @@ pub(super) fn write_plan(
     write_daemons(
         out,
         report,
-        |reason| reason == SYSTEM_DAEMON,
+        |item| item.is_unselected_daemon,
         "These services stop with this host, unless you add --system or --service UNIT",
     )?;
     write_daemons(
         out,
         report,
-        |reason| reason != SYSTEM_DAEMON,
+        |item| !item.is_unselected_daemon,
         "These are excepted, or belong to the host and move only with --service UNIT",
     )?;
     for warning in warnings {
@@ -150,10 +150,8 @@ fn write_problems(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
             )?,
             _ => {}
         }
-        let (mut found, label) = (item.obstacles.clone(), format!("{name}: "));
-        for obstacle in &mut found {
-            obstacle.message = obstacle.message.trim_start_matches(&label).to_owned();
-        }
+        let found = item.obstacles.iter().cloned();
+        let found = Vec::from_iter(found.map(ObstacleReport::without_member));
         for refusal in obstacles::refusals(&found) {
             refusal.write(&mut text)?;
         }
@@ -183,17 +181,17 @@ fn write_problems(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
     Ok(())
 }
 
-/// Names the services that are left alone for a reason that `is_meant`.
+/// Names the services that are left alone and that `is_meant` selects.
 fn write_daemons(
     out: &mut dyn Write,
     report: &DrainReport,
-    is_meant: fn(&str) -> bool,
+    is_meant: fn(&Item) -> bool,
     heading: &str,
 ) -> io::Result<()> {
     let units: BTreeSet<&str> = report
         .processes
         .iter()
-        .filter(|item| matches!(&item.outcome, Outcome::LeftAlone { reason } if is_meant(reason)))
+        .filter(|item| matches!(item.outcome, Outcome::LeftAlone { .. }) && is_meant(item))
         .filter_map(|item| Some(item.workload.as_ref()?.trim_end_matches(".service")))
         .collect();
     match units.is_empty() {
@@ -281,7 +279,7 @@ mod tests {
     fn a_plan_is_short_and_begins_with_what_needs_a_decision() {
         let mut report = server();
         let mut refusal = Found::new(&PACKAGE_MISSING, "exim4").report();
-        refusal.message.insert_str(0, "s7.service: ");
+        refusal.set_member("s7.service");
         report.processes[5].outcome = Outcome::NotTried;
         (report.processes[6].outcome, report.processes[6].obstacles) =
             (Outcome::Refused, vec![refusal]);

@@ -89,7 +89,11 @@ pub(super) fn run(
             true => format!("{name} can be moved"),
             false => format!("{name} runs there as {pid}"),
         });
-    migrated.report.notes = members.chain(migrated.notes()).collect();
+    let notes = migrated
+        .notes()
+        .into_iter()
+        .map(|remark| remark.to_string());
+    migrated.report.notes = members.chain(notes).collect();
     let Migrated {
         report,
         page_wait_us,

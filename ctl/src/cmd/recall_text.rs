@@ -6,6 +6,7 @@ use crate::cli::output;
 use crate::cmd::drain_notes::Notes;
 use crate::cmd::drain_text::MAX_NOTES;
 use crate::cmd::table;
+use pmig_agent::api::migrate::Remark;
 use pmig_agent::api::RecallReport;
 use pmig_core::obstacle::source::LISTENER_LEAVES;
 use pmig_proto::printable;
@@ -51,7 +52,10 @@ pub(super) fn write(
         // That is what a recall is for.
         found.retain(|note| verbose || note.code != LISTENER_LEAVES.code);
         let remarks = own.notes.iter();
-        let remarks = remarks.map(|text| turn(text, Side::Destination, host));
+        let remarks = remarks.map(|remark| Remark {
+            text: turn(&remark.text, Side::Destination, host),
+            ..remark.clone()
+        });
         notes.add(None, &found, &Vec::from_iter(remarks));
     }
     if !verbose {

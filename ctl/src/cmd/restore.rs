@@ -50,7 +50,11 @@ pub(super) fn run(
     if arguments.all {
         return run_all(context, arguments, verbose);
     }
-    let attempt = || restore(context, arguments, &arguments.input.path, verbose);
+    let path = &arguments.input.path;
+    let attempt = || {
+        let input = Input::open(path, &arguments.input.identities)?;
+        restore(context, arguments, path, &input, verbose)
+    };
     let (client, mut report, setup) = if arguments.requeued {
         patiently(attempt)
     } else {
@@ -100,9 +104,9 @@ fn restore(
     context: &Context,
     arguments: &RestoreArgs,
     path: &Path,
+    input: &Input,
     verbose: bool,
 ) -> Result<(Client, RestoreReport, Option<CallerSetup>), Failure> {
-    let input = Input::open(path, &arguments.input.identities)?;
     let is_detached = arguments.detach || arguments.all || context.json;
     let request = RestoreRequest {
         has_directory: input.directory.is_some(),
@@ -149,20 +153,21 @@ fn run_all(
     names.sort();
     let (mut restored, mut failed) = (Vec::new(), Vec::new());
     for path in names.iter().map(|name| directory.join(name)) {
-        match restore(context, arguments, &path, verbose) {
+        let named = |failure: Failure| Failure {
+            message: format!("{}: {failure}", path.display()),
+            ..failure
+        };
+        let input = Input::open(&path, &arguments.input.identities);
+        match input
+            .and_then(|input| restore(context, arguments, &path, &input, verbose).map_err(named))
+        {
             Ok((_, report, _)) => {
                 // If the file stays, so does its claim.
                 let _ = fs::remove_file(&path)
                     .and_then(|()| fs::remove_file(directory.join(claim_file(report.checkpoint))));
                 restored.push(report);
             }
-            Err(failure) if failure.message.starts_with(&*path.to_string_lossy()) => {
-                failed.push(failure)
-            }
-            Err(failure) => failed.push(Failure {
-                message: format!("{}: {failure}", path.display()),
-                ..failure
-            }),
+            Err(failure) => failed.push(failure),
         }
     }
     if context.json {

@@ -78,7 +78,7 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
         "{jobs:?}"
     );
     assert!(
-        matches!(&notes[..], [only] if only.pid == pid && only.notes == ["it has another PID here"]),
+        matches!(&notes[..], [only] if only.pid == pid && only.notes.iter().map(|remark| &remark.text).eq(["it has another PID here"])),
         "{notes:?}"
     );
     settle("recalled", &a, &b);

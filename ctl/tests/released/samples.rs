@@ -17,6 +17,7 @@ pub(crate) fn obstacles() -> Vec<ObstacleReport> {
         hint: "hint".into(),
         severity,
         side,
+        member: None,
     };
     vec![
         obstacle(Severity::Refusal, Side::Source),
@@ -33,6 +34,7 @@ pub(crate) fn failure() -> Failure {
         side: Some(Side::Destination),
         message: "message".into(),
         obstacles: obstacles(),
+        member: None,
     }
 }
 

@@ -15,6 +15,8 @@ use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use serde::Deserialize;
 use serde::Serialize;
+use serde::Serializer;
+use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -107,6 +109,33 @@ impl MigrateRequest {
     }
 }
 
+/// A note without a code. In JSON it is one string.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Remark {
+    /// The member of a group that it is about.
+    pub member: Option<String>,
+    /// What it says.
+    pub text: String,
+}
+
+impl fmt::Display for Remark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.member {
+            Some(member) => write!(f, "{member}: {}", self.text),
+            None => f.write_str(&self.text),
+        }
+    }
+}
+
+impl Serialize for Remark {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => serializer.collect_str(self),
+            false => (&self.member, &self.text).serialize(serializer),
+        }
+    }
+}
+
 /// A successful migration or dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migrated {
@@ -118,6 +147,8 @@ pub struct Migrated {
     pub relay_failures: Vec<String>,
     /// The name of each member of its group, and its PID on the destination, which is 0 in a dry run.
     pub members: Vec<(String, u32)>,
+    /// Their notes without a code, which are not in the report.
+    pub member_notes: Vec<Remark>,
     /// The names of its services and containers.
     pub workloads: Vec<String>,
 }
@@ -131,13 +162,10 @@ impl Migrated {
     }
 
     /// Returns the notes without a code, the failures of its relay among them.
-    pub fn notes(&self) -> Vec<String> {
-        self.report
-            .notes
-            .iter()
-            .cloned()
-            .chain(self.relay_notes())
-            .collect()
+    pub fn notes(&self) -> Vec<Remark> {
+        let of_all = self.report.notes.iter().cloned().chain(self.relay_notes());
+        let of_all = of_all.map(|text| Remark { member: None, text });
+        self.member_notes.iter().cloned().chain(of_all).collect()
     }
 
     /// Makes a peer's result safe to print.
@@ -150,6 +178,8 @@ impl Migrated {
         ];
         let phases = report.phases.iter_mut().map(|time| &mut time.phase);
         let members = self.members.iter_mut().map(|(name, _)| name);
+        let remarks = self.member_notes.iter_mut();
+        let remarks = remarks.flat_map(|remark| remark.member.iter_mut().chain([&mut remark.text]));
         let lists = [
             &mut report.notes,
             &mut self.relay_failures,
@@ -158,6 +188,7 @@ impl Migrated {
         for text in phases
             .chain(names)
             .chain(members)
+            .chain(remarks)
             .chain(lists.into_iter().flatten())
         {
             *text = printable(text);

@@ -13,6 +13,7 @@ use crate::api::checkpoint::ScheduleReport;
 use crate::api::cluster::Query;
 use crate::api::migrate::MigrateRequest;
 use crate::api::migrate::Migrated;
+use crate::api::migrate::Remark;
 use crate::history::HistoryRecord;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
@@ -181,7 +182,7 @@ pub struct RecallNotes {
     /// Those with a code.
     pub obstacles: Vec<ObstacleReport>,
     /// The others.
-    pub notes: Vec<String>,
+    pub notes: Vec<Remark>,
 }
 
 impl Body for Reply {

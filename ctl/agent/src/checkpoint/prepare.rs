@@ -236,7 +236,7 @@ pub(super) fn prepare(
     }
     risks::enforce(&mut all, Some(&restore.request.accepted), &implied);
     if all.iter().any(ObstacleReport::refuses) {
-        return Err(Failure::not_movable(all).in_other_words("restored"));
+        return Err(Failure::cannot_be("restored", all));
     }
     let later_bytes = tree
         .processes

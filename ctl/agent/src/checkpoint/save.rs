@@ -251,7 +251,7 @@ impl Save<'_> {
             risks::enforce(&mut all, Some(&self.request.accepted), implied);
         }
         match all.iter().any(ObstacleReport::refuses) {
-            true => Err(refusal(all).in_other_words("saved")),
+            true => Err(refusal("saved", all)),
             false => Ok(all),
         }
     }
@@ -436,7 +436,7 @@ impl Save<'_> {
         if refusals.is_empty() {
             return Ok(());
         }
-        let mut failure = refusal(refusals).in_other_words("saved");
+        let mut failure = refusal("saved", refusals);
         failure.message += "; a restore would be refused";
         if let Some(owner) = owner {
             failure.message += &format!(

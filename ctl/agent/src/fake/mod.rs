@@ -404,6 +404,7 @@ fn obstacle(code: &str, side: Side) -> ObstacleReport {
         hint: String::new(),
         severity: Severity::Refusal,
         side,
+        member: None,
     }
 }
 

@@ -56,7 +56,7 @@ impl CpuChange {
                 let found = cpu_use::check_restored(tree, then, own_cpu()?, &vessels);
                 let found = found.map_err(system_error("the code of the restored processes"))?;
                 if !found.is_empty() {
-                    return Err(Failure::not_movable(reports(&found)).in_other_words("restored"));
+                    return Err(Failure::cannot_be("restored", reports(&found)));
                 }
                 then
             }

@@ -35,10 +35,8 @@ fn require_main_process(target: &Target) -> Result<(), Failure> {
         Target::Unit(unit)
             if service::awaits_main_process(unit).map_err(system_error("the service"))? =>
         {
-            Err(Failure::new(
-                FailureCode::Busy,
-                format!("{unit}: it is still starting: try again once it is active"),
-            ))
+            let text = "it is still starting: try again once it is active";
+            Err(Failure::new(FailureCode::Busy, text).of_member(unit))
         }
         _ => Ok(()),
     }
@@ -147,10 +145,7 @@ impl HostMachine {
                 written_by_group: written.to_vec(),
                 ..overrides
             });
-            found.map_err(|failure| Failure {
-                message: format!("{}: {}", member.name, failure.message),
-                ..failure
-            })
+            found.map_err(|failure| failure.of_member(&member.name))
         };
         let mut all = members
             .iter()

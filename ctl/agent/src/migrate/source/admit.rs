@@ -105,7 +105,7 @@ impl SourceRun<'_> {
                         && (survey.is_odd || PROTECTED.contains(&obstacle.code.as_str()))
                 };
                 if ours.iter().any(is_final) {
-                    return Err(refusal(ours));
+                    return Err(refusal("moved", ours));
                 }
                 plan.ensure_flags_apply(&survey)?;
                 ours.extend_from_slice(&peer.differences);
@@ -152,17 +152,17 @@ impl SourceRun<'_> {
                 // All of them count, also those that a report has no room for.
                 let refused = Failure {
                     obstacles: all.clone(),
-                    ..refusal(all.clone())
+                    ..refusal("moved", all.clone())
                 };
                 if !retries.allow(&refused) {
-                    return Err(refusal(all));
+                    return Err(refusal("moved", all));
                 }
                 retries.back_off();
                 digests::read_refused(&survey.records, &all);
                 let next = survey_target(agent, &plan)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
-                    return Err(refusal(all));
+                    return Err(refusal("moved", all));
                 }
                 survey = next;
             }
@@ -215,12 +215,12 @@ fn agent_address_obstacle(own: &[ObstacleReport], address: IpAddr) -> Option<Obs
     found.then(|| Found::new(&destination::ADDRESS_OF_AGENTS, address).report())
 }
 
-/// Returns the failure for a migration that is not admitted.
-pub(crate) fn refusal(obstacles: Vec<ObstacleReport>) -> Failure {
+/// Returns the failure for processes that cannot be `done`, such as "moved".
+pub(crate) fn refusal(done: &str, obstacles: Vec<ObstacleReport>) -> Failure {
     let protected = obstacles
         .iter()
         .any(|obstacle| obstacle.refuses() && PROTECTED.contains(&obstacle.code.as_str()));
-    let failure = Failure::not_movable(obstacles);
+    let failure = Failure::cannot_be(done, obstacles);
     if protected {
         Failure {
             code: FailureCode::Protected,

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::migrate::Migrated;
+use crate::api::migrate::Remark;
 use crate::clock::microseconds;
 use crate::commit::resolution;
 use crate::host::common::first_pid;
@@ -94,27 +95,32 @@ fn members(agent: &Agent, plan: &Plan) -> Result<(Vec<Plan>, usize), Failure> {
 }
 
 /// Names the member in its outcome.
-fn labelled(plan: &Plan, mut outcome: Result<Migrated, Failure>) -> Result<Migrated, Failure> {
+fn labelled(plan: &Plan, outcome: Result<Migrated, Failure>) -> Result<Migrated, Failure> {
     let Some(member) = &plan.member else {
         return outcome;
     };
     let name = &member.name;
-    match &mut outcome {
-        Ok(Migrated {
-            report, members, ..
-        }) => {
+    match outcome {
+        Ok(mut migrated) => {
+            let report = &mut migrated.report;
             member.label(&mut report.obstacles);
-            for note in &mut report.notes {
-                *note = format!("{name}: {note}");
-            }
-            members.push((name.clone(), report.destination_pid));
+            let remark = |text| Remark {
+                member: Some(name.clone()),
+                text,
+            };
+            migrated
+                .member_notes
+                .extend(report.notes.drain(..).map(remark));
+            migrated
+                .members
+                .push((name.clone(), report.destination_pid));
+            Ok(migrated)
         }
-        Err(failure) => {
+        Err(mut failure) => {
             member.label(&mut failure.obstacles);
-            failure.message = format!("{name}: {}", failure.message);
+            Err(failure.of_member(name))
         }
     }
-    outcome
 }
 
 /// Appends those of `more` that `all` lacks.
@@ -129,6 +135,7 @@ pub(crate) fn extend_distinct<T: PartialEq>(all: &mut Vec<T>, more: impl IntoIte
 fn add_to(all: &mut Migrated, member: Migrated) {
     all.page_wait_us = all.page_wait_us.max(member.page_wait_us);
     all.members.extend(member.members);
+    all.member_notes.extend(member.member_notes);
     all.workloads.extend(member.workloads);
     all.relay_failures.extend(member.relay_failures);
     let (report, other) = (&mut all.report, member.report);

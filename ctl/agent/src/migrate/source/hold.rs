@@ -112,7 +112,7 @@ impl SourceRun<'_> {
             }
             risks::enforce_plan(&mut obstacles, plan);
             match obstacles.iter().any(ObstacleReport::refuses) {
-                true => Err(refusal(obstacles)),
+                true => Err(refusal("moved", obstacles)),
                 false => Ok(()),
             }
         };
