@@ -94,7 +94,8 @@ impl Explainer {
     /// The survey enters the target's namespaces, so it runs on another thread: the main thread must stay in the host's (see
     /// [`pmig_host::view::on_host`]).
     fn survey(&self) -> Result<Survey, Failure> {
-        setns::aside(|| Ok(self.machine.survey(&self.plan))).map_err(system_error("the survey"))?
+        setns::aside(|| Ok(self.machine.survey(&self.plan, false)))
+            .map_err(system_error("the survey"))?
     }
 
     fn finish(&self, mut survey: Survey) -> Result<Vec<ObstacleReport>, Failure> {

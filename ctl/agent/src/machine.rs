@@ -57,8 +57,9 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     }
     /// Fails if `target` names no process.
     fn require(&self, target: &Target) -> Result<(), Failure>;
-    /// Surveys running processes, and the files and addresses that move with them.
-    fn survey(&self, plan: &Plan) -> Result<Survey, Failure>;
+    /// Surveys running processes, and the files and addresses that move with them. `archives_root` is for a destination
+    /// that has declined a replica of an Incus container's root file system.
+    fn survey(&self, plan: &Plan, archives_root: bool) -> Result<Survey, Failure>;
     /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
     /// brings what they share.
     fn group(&self, target: &Target) -> Result<Vec<u32>, Failure>;

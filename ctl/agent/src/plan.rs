@@ -102,8 +102,6 @@ pub(crate) struct Plan {
     pub(crate) destination: Option<PeerAddress>,
     /// Whether the destination has another vDSO.
     pub(crate) redirects_vdso: bool,
-    /// Whether the destination takes the root file system of an Incus container only from tar.
-    pub(crate) archives_root: bool,
     pub(crate) checkpoint_data: CheckpointData,
     /// Whether a checkpoint lacks `--sever`. Its request always has [`HomeMode::Sever`].
     pub(crate) protects_clients: bool,
@@ -125,7 +123,7 @@ impl Plan {
             is_follower: false,
             destination: None,
             redirects_vdso: false,
-            archives_root: false,
+
             checkpoint_data: CheckpointData::Ignored,
             protects_clients: false,
             saved_binds: Vec::new(),

@@ -192,7 +192,7 @@ impl Save<'_> {
         agent
             .postcopy_table
             .finish(agent, self.job.pid, self.cancel)?;
-        let survey = agent.machine.survey(&self.plan())?;
+        let survey = agent.machine.survey(&self.plan(), false)?;
         Ok(Survey {
             obstacles: self.judge(&survey.records, survey.obstacles, CaptureMode::Running)?,
             ..survey

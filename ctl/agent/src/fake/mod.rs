@@ -302,7 +302,7 @@ impl Machine for FakeMachine {
         })
     }
 
-    fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
+    fn survey(&self, plan: &Plan, _archives_root: bool) -> Result<Survey, Failure> {
         let pid = plan.request.target.pid();
         let mut records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
         if plan.is_checkpoint() {

@@ -105,7 +105,7 @@ impl Machine for HostMachine {
         stat.map(drop).ok_or_else(|| targets::no_processes(target))
     }
 
-    fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
+    fn survey(&self, plan: &Plan, archives_root: bool) -> Result<Survey, Failure> {
         let mut plan = plan.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
@@ -117,7 +117,7 @@ impl Machine for HostMachine {
             }
         }
         match plan.checkpoint_data {
-            CheckpointData::Ignored => self.survey_until_stable(&plan),
+            CheckpointData::Ignored => self.survey_until_stable(&plan, archives_root),
             CheckpointData::Listed => self.survey_listing_data(&plan),
             CheckpointData::Saved => self.survey_saving_data(plan),
         }

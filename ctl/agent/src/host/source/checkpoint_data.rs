@@ -30,7 +30,7 @@ impl HostMachine {
     /// Adds a note for each part of the data that is left out.
     pub(crate) fn survey_listing_data(&self, plan: &Plan) -> Result<Survey, Failure> {
         let discovery = self.discover(plan);
-        let mut survey = self.survey_until_stable(plan)?;
+        let mut survey = self.survey_until_stable(plan, false)?;
         let describe = |item: &DataItem| {
             format!(
                 "{} ({}, {})",
@@ -85,7 +85,7 @@ impl HostMachine {
                 _ => {}
             }
         }
-        let mut survey = self.survey_until_stable(&plan)?;
+        let mut survey = self.survey_until_stable(&plan, false)?;
         survey.obstacles.extend(
             discovery
                 .found

@@ -43,7 +43,11 @@ const FROZEN_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 
 impl HostMachine {
     /// Surveys the target, retrying until the result is stable.
-    pub(crate) fn survey_until_stable(&self, plan: &Plan) -> Result<Survey, Failure> {
+    pub(crate) fn survey_until_stable(
+        &self,
+        plan: &Plan,
+        archives_root: bool,
+    ) -> Result<Survey, Failure> {
         let target = &plan.request.target;
         let (mut last, mut helpers) = (members(target)?, Vec::new());
         if let Some(first) = last.first() {
@@ -67,7 +71,7 @@ impl HostMachine {
         if let Some(discovery) = discovery.as_mut() {
             discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
         }
-        if let Some(discovery) = discovery.as_mut().filter(|_| plan.archives_root) {
+        if let Some(discovery) = discovery.as_mut().filter(|_| archives_root) {
             archive_root(&mut discovery.workload, &mut discovery.found);
         }
         let mut frozen_limit = FROZEN_LIMITS.0;

@@ -6,6 +6,7 @@ use crate::clock::realtime_ns;
 use crate::config::PeerPolicy;
 use crate::migrate::container_image;
 use crate::migrate::data;
+use crate::migrate::destination::Admitted;
 use crate::migrate::destination::DestinationRun;
 use crate::migrate::destination::STEP_LIMIT;
 use crate::migrate::private_copies;
@@ -202,7 +203,7 @@ impl DestinationRun<'_> {
         &mut self,
         mut survey: Survey,
         differences: &[ObstacleReport],
-    ) -> Result<Option<(Survey, Frame, Allowance)>, Failure> {
+    ) -> Result<Option<Admitted>, Failure> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
@@ -210,8 +211,7 @@ impl DestinationRun<'_> {
             obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);
-            self.has_private_copies = private_copies::are_needed(&obstacles);
-            self.lacks_image = container_image::is_needed(&obstacles);
+
             link.send(&Obstacles(obstacles.clone()))?;
             // The source has its engine export a container meanwhile, and waits for the rest of its group.
             let members = data::workload_of(&survey)?
@@ -230,7 +230,15 @@ impl DestinationRun<'_> {
                 _ if obstacles.iter().any(ObstacleReport::refuses) => {
                     return Err(Failure::not_movable(obstacles))
                 }
-                _ => return Ok(Some((survey, frame, allowance))),
+                _ => {
+                    return Ok(Some(Admitted {
+                        survey,
+                        allowance,
+                        first: frame,
+                        has_private_copies: private_copies::are_needed(&obstacles),
+                        lacks_image: container_image::is_needed(&obstacles),
+                    }))
+                }
             }
         })
     }

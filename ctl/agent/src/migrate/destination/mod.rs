@@ -8,6 +8,7 @@ mod receive;
 use crate::agent::Agent;
 use crate::config::PeerPolicy;
 use crate::history::HistoryRecord;
+use crate::machine::Destination;
 use crate::migrate::causes::reason_or;
 use crate::migrate::data::arrival::DataArrival;
 use crate::migrate::page_link::PageLink;
@@ -25,6 +26,8 @@ use pmig_proto::Failure;
 use pmig_proto::Frame;
 use pmig_proto::Hello;
 use pmig_proto::MigrationId;
+use pmig_proto::Prepare;
+use pmig_proto::Prepared;
 
 use pmig_proto::Ready;
 use pmig_proto::Role;
@@ -68,9 +71,7 @@ pub(crate) fn receive_migration(
         active,
         policy,
         phases,
-        has_private_copies: false,
-        lacks_image: false,
-        pages: None,
+        retained: None,
         data: &mut data,
     }
     .run()
@@ -88,7 +89,7 @@ fn abort(agent: &Agent, link: &Link, failure: &Failure) {
     }
 }
 
-/// The destination's side of one migration.
+/// The destination's side of one migration. Each phase returns what the next ones need.
 struct DestinationRun<'a> {
     agent: &'a Agent,
     link: &'a Link,
@@ -101,11 +102,28 @@ struct DestinationRun<'a> {
     active: &'a ActiveGuard<'a>,
     policy: &'a PeerPolicy,
     phases: Phases<'a>,
+    /// The page streams of a failed `prepare`. Their end must not reach the source before the cause.
+    retained: Option<PageLink>,
+    data: &'a mut DataArrival,
+}
+
+/// An offer that this host has accepted, and the source has taken up.
+struct Admitted {
+    survey: Survey,
+    allowance: Allowance,
+    /// The first message of `prepare`.
+    first: Frame,
     has_private_copies: bool,
     lacks_image: bool,
-    /// The page streams, from a head start until the phase `precopy`.
+}
+
+/// This host is ready for memory.
+struct Preparation {
+    vessel: Box<dyn Destination>,
+    request: Prepare,
+    answer: Prepared,
+    /// The page streams, if pre-copy has had a head start on them.
     pages: Option<PageLink>,
-    data: &'a mut DataArrival,
 }
 
 impl DestinationRun<'_> {
@@ -114,22 +132,21 @@ impl DestinationRun<'_> {
         let machine = &self.agent.machine;
         let differences = machine.compare(&self.hello.facts, Role::Destination)?;
         let survey = self.negotiate()?;
-        let Some((survey, frame, allowance)) = self.admit(survey, &differences)? else {
+        let Some(admitted) = self.admit(survey, &differences)? else {
             return Ok(());
         };
-        let ready = self
-            .build(&survey, &frame, &allowance)
-            .inspect_err(|failure| {
-                self.agent.remember(
-                    HistoryRecord {
-                        migration: Some(self.migration),
-                        failure: Some(failure.code),
-                        ..HistoryRecord::now(survey.pid, &self.source_name(), Role::Destination)
-                    },
-                    Vec::from_iter(survey.workload_name()),
-                    None,
-                );
-            })?;
+        let survey = &admitted.survey;
+        let ready = self.build(&admitted).inspect_err(|failure| {
+            self.agent.remember(
+                HistoryRecord {
+                    migration: Some(self.migration),
+                    failure: Some(failure.code),
+                    ..HistoryRecord::now(survey.pid, &self.source_name(), Role::Destination)
+                },
+                Vec::from_iter(survey.workload_name()),
+                None,
+            );
+        })?;
         self.decide(ready, survey.workload_name())
     }
 
@@ -139,22 +156,22 @@ impl DestinationRun<'_> {
     }
 
     /// Runs the phases between admission and commit.
-    fn build(
-        &mut self,
-        survey: &Survey,
-        first: &Frame,
-        allowance: &Allowance,
-    ) -> Result<(Doubt, Ready), Failure> {
+    fn build(&mut self, admitted: &Admitted) -> Result<(Doubt, Ready), Failure> {
         let mut held = None;
-        let (vessel, prepare, prepared) = match self.prepare(survey, first, allowance, &mut held) {
+        let Preparation {
+            vessel,
+            request,
+            answer,
+            pages,
+        } = match self.prepare(admitted, &mut held) {
             Err(failure) if held.is_some() => return Err(self.abort_first(failure)),
             prepared => prepared?,
         };
         let fill = || {
             let vessel = held.insert(vessel).as_mut();
-            let pages = self.precopy(vessel, prepare.streams, prepared)?;
+            let pages = self.precopy(vessel, pages, request.streams, answer)?;
             let captured = self.freeze()?;
-            self.capture(vessel, &captured, allowance, prepare.copies)?;
+            self.capture(vessel, &captured, admitted, request.copies)?;
             let postcopy = self.transfer(vessel, pages)?;
             self.rebuild(&mut held, postcopy)
         };

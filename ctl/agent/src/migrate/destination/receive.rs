@@ -9,16 +9,16 @@ use crate::migrate::causes::no_store;
 use crate::migrate::causes::reason_or;
 use crate::migrate::container_image;
 use crate::migrate::data;
+use crate::migrate::destination::Admitted;
 use crate::migrate::destination::DestinationRun;
+use crate::migrate::destination::Preparation;
 use crate::migrate::destination::STEP_LIMIT;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::private_copies;
 use crate::peer;
 use crate::plan::ArrivalPlan;
 use crate::policy::max_records;
-use crate::policy::Allowance;
 use crate::registry::ActiveGuard;
-use crate::survey::Survey;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::spool::Spool;
@@ -26,7 +26,6 @@ use pmig_net::transport::Connection;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::Frame;
 use pmig_proto::HeadStart;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
@@ -82,11 +81,15 @@ impl DestinationRun<'_> {
     /// If the head start fails, what was prepared is left in `failed`: its drop would break the page streams.
     pub(super) fn prepare(
         &mut self,
-        survey: &Survey,
-        first: &Frame,
-        allowance: &Allowance,
+        admitted: &Admitted,
         failed: &mut Option<Box<dyn Destination>>,
-    ) -> Result<(Box<dyn Destination>, Prepare, Prepared), Failure> {
+    ) -> Result<Preparation, Failure> {
+        let Admitted {
+            survey,
+            allowance,
+            first,
+            ..
+        } = admitted;
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         let (active, cancel) = (self.active, &self.cancel);
         self.phases.run(Phase::Prepare, |_| {
@@ -137,7 +140,7 @@ impl DestinationRun<'_> {
                 may_defer: prepare.expects_postcopy || prepare.store.is_some(),
                 ..ArrivalPlan::new(migration, &survey.records, allowance)
             };
-            let has_stream = self.lacks_image || survey.streams_log();
+            let has_stream = admitted.lacks_image || survey.streams_log();
             if plan.precopy_bytes != 0 {
                 // An image keeps the link busy, and ssh has buffers of its own.
                 let is_wanted = !has_stream
@@ -164,14 +167,14 @@ impl DestinationRun<'_> {
             let prepared = vessel.prepare(&plan, page_store)?;
             if plan.has_head_start {
                 let received = accept_streams(active, prepare.streams, cancel)
-                    .and_then(|pages| vessel.receive_head_start(&self.pages.insert(pages).all));
+                    .and_then(|pages| vessel.receive_head_start(&self.retained.insert(pages).all));
                 if let Err(failure) = received {
                     *failed = Some(vessel);
                     return Err(cancel.check().err().unwrap_or(failure));
                 }
             }
             link.send(&prepared)?;
-            if self.has_private_copies {
+            if admitted.has_private_copies {
                 private_copies::fetch(agent, link, |ask| vessel.fetch_private_copies(ask))?;
             }
             if prepare.copies {
@@ -187,21 +190,27 @@ impl DestinationRun<'_> {
                     receive().map_err(|failure| reason_or(cancel, failure))?;
                 }
             }
-            Ok((vessel, prepare, prepared))
+            Ok(Preparation {
+                vessel,
+                request: prepare,
+                answer: prepared,
+                pages: self.retained.take(),
+            })
         })
     }
 
-    /// Accepts `streams` page connections, and receives pre-copied memory if it is `prepared` to.
+    /// Accepts `streams` page connections, unless they are `opened`, and receives pre-copied memory if it is `prepared` to.
     pub(super) fn precopy(
         &mut self,
         vessel: &mut dyn Destination,
+        opened: Option<PageLink>,
         streams: u8,
         prepared: Prepared,
     ) -> Result<PageLink, Failure> {
         let (link, active, cancel) = (self.link, self.active, &self.cancel);
-        let mut receive = || {
+        let receive = || {
             let accept = || accept_streams(active, streams, cancel);
-            let pages = self.pages.take().map_or_else(accept, Ok)?;
+            let pages = opened.map_or_else(accept, Ok)?;
             link.send(&vessel.precopy(&pages.all, prepared)?)?;
             Ok(pages)
         };
@@ -232,20 +241,22 @@ impl DestinationRun<'_> {
         &mut self,
         vessel: &mut dyn Destination,
         captured: &Captured,
-        allowance: &Allowance,
+        admitted: &Admitted,
         copies: bool,
     ) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Capture, |_| {
             // They may have changed since the offer.
-            let odd = allowance.judge(&captured.records, captured.memory_bytes)?;
+            let odd = admitted
+                .allowance
+                .judge(&captured.records, captured.memory_bytes)?;
             if odd.iter().any(ObstacleReport::refuses) {
                 return Err(Failure::not_movable(odd));
             }
             self.data
                 .complete()
                 .map_err(|failure| reason_or(&self.cancel, failure))?;
-            match self.has_private_copies {
+            match admitted.has_private_copies {
                 true => {
                     private_copies::fetch(agent, link, |ask| vessel.build(captured, Some(ask)))?
                 }

@@ -89,10 +89,13 @@ impl SourceRun<'_> {
     }
 
     /// Surveys the processes, collects the obstacles of both sides, and fails on any refusal.
-    pub(super) fn admit(&mut self, peer: &Peer, mut plan: Plan) -> Result<Admitted, Failure> {
+    pub(super) fn admit(&mut self, peer: &Peer, plan: Plan) -> Result<Admitted, Failure> {
         let (agent, link) = (self.agent, &peer.link);
         self.phases.run(Phase::Admit, |_| {
-            let mut survey = self.group.survey(|| survey_target(agent, &plan))?;
+            let mut archives_root = false;
+            let mut survey = self
+                .group
+                .survey(|| survey_target(agent, &plan, archives_root))?;
             agent
                 .registry
                 .set_pid(self.migration, Role::Source, survey.pid);
@@ -100,11 +103,11 @@ impl SourceRun<'_> {
             loop {
                 let mut ours = survey.obstacles.clone();
                 // The destination could not parse the records of an odd survey either.
-                let is_final = |obstacle: &ObstacleReport| {
+                let ends_admission = |obstacle: &ObstacleReport| {
                     obstacle.refuses()
                         && (survey.is_odd || PROTECTED.contains(&obstacle.code.as_str()))
                 };
-                if ours.iter().any(is_final) {
+                if ours.iter().any(ends_admission) {
                     return Err(refusal("moved", ours));
                 }
                 plan.ensure_flags_apply(&survey)?;
@@ -124,13 +127,13 @@ impl SourceRun<'_> {
                     &survey.records,
                 );
                 let Obstacles(theirs) = link.receive(limit.max(peer::REPLY_LIMIT))?;
-                if !plan.archives_root
+                if !archives_root
                     && theirs
                         .iter()
                         .any(|note| note.code == destination::ROOT_ARCHIVED.code)
                 {
-                    plan.archives_root = true;
-                    survey = survey_target(agent, &plan)?;
+                    archives_root = true;
+                    survey = survey_target(agent, &plan, archives_root)?;
                     continue;
                 }
                 let has_private_copies = private_copies::are_needed(&theirs);
@@ -159,7 +162,7 @@ impl SourceRun<'_> {
                 }
                 retries.back_off();
                 digests::read_refused(&survey.records, &all);
-                let next = survey_target(agent, &plan)?;
+                let next = survey_target(agent, &plan, archives_root)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
                     return Err(refusal("moved", all));
@@ -171,8 +174,8 @@ impl SourceRun<'_> {
 }
 
 /// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
-fn survey_target(agent: &Agent, plan: &Plan) -> Result<Survey, Failure> {
-    let mut survey = agent.machine.survey(plan)?;
+fn survey_target(agent: &Agent, plan: &Plan, archives_root: bool) -> Result<Survey, Failure> {
+    let mut survey = agent.machine.survey(plan, archives_root)?;
     if let Some(user) = &plan.user {
         survey.user.clone_from(&user.name);
         // Records that form no valid tree are refused anyway.

@@ -90,13 +90,13 @@ impl SourceRun<'_> {
         let mut parked: Option<Box<dyn Parked>> = None;
         let mut decided = false;
         let committed = self.phases.run(Phase::Commit, |_| {
-            self.resources.data.fence()?;
+            self.data.fence()?;
             cancel.seal()?;
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
             driver::commit(source, &mut parked, || {
-                self.resources.data.keep();
+                self.data.keep();
                 group.record(&agent.journal, (migration, entry.clone()))
             })?;
             decided = true;

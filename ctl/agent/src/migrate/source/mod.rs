@@ -52,7 +52,7 @@ use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
 use pmig_sys::kernel::PageTotals;
-use pmig_ties::forwarding_table::standby::StandbyGuard;
+use std::any::Any;
 use std::net::IpAddr;
 
 fn migrate_once(
@@ -95,7 +95,8 @@ fn migrate_once(
         group,
         index,
         phases,
-        resources: Resources::default(),
+        data: DataDeparture::default(),
+        retained: Vec::new(),
     }
     .run(plan, service_of(pid)?)
 }
@@ -111,22 +112,18 @@ struct SourceRun<'a> {
     /// Its index among them.
     index: usize,
     phases: Phases<'a>,
-    resources: Resources,
+    data: DataDeparture,
+    /// What must outlive the phase that has made it. Its end takes time, which the processes would spend frozen, or would
+    /// reach the destination before the cause of a failure.
+    retained: Vec<Box<dyn Any>>,
 }
 
-/// What a failed phase must not drop. Its end takes time, which the processes would spend frozen, or would reach the
-/// destination before the cause of the failure.
-#[derive(Default)]
-struct Resources {
-    data: DataDeparture,
-    /// The post-copy page server.
-    server: Option<PageServer>,
-    /// The first page stream, if it was opened while the destination prepared.
-    first_stream: Option<Result<Box<dyn Connection>, Failure>>,
-    /// All page streams, if pre-copy had a head start.
-    pages: Option<PageLink>,
-    /// The forwarder that the first client would otherwise wait for.
-    standby: Option<StandbyGuard>,
+/// The page streams that are opened while the destination prepares.
+enum EarlyStreams {
+    None,
+    First(Result<Box<dyn Connection>, Failure>),
+    /// Pre-copy has had a head start on them.
+    All(PageLink),
 }
 
 /// The destination, after the handshake.
@@ -254,21 +251,25 @@ impl SourceRun<'_> {
             conflicts::check(self.agent, &self.address_of(&peer.link), data, self.cancel)?;
             return Ok(self.end_dry_run(peer, admitted, planned.strategy));
         }
-        let mut prepared = self.prepare(peer, &admitted, planned)?;
+        let (mut prepared, streams) = self.prepare(peer, &admitted, planned)?;
         let (precopied, pages, tuning) =
-            self.precopy(peer, &admitted.plan, &mut prepared, planned)?;
+            self.precopy(peer, &admitted.plan, &mut prepared, streams, planned)?;
         let mut source = prepared.source;
-        if tuning.strategy.may_serve() {
-            self.resources.server = Some(self.make_server(&peer.link)?);
-        }
-        let transferred =
-            match self.stop_and_copy(source.as_mut(), (peer, pages.first()), &admitted, tuning) {
-                Ok(transferred) => transferred,
-                Err(failure) if failure.phase == Phase::Transfer.name() => {
-                    return Err(self.cause_of(roll_back(source, failure)))
-                }
-                Err(failure) => return Err(roll_back(source, failure)),
-            };
+        let server = tuning
+            .strategy
+            .may_serve()
+            .then(|| self.make_server(&peer.link));
+        let mut server = server.transpose()?;
+        let to = (peer, pages.first());
+        let transferred = self.stop_and_copy(source.as_mut(), to, &mut server, &admitted, tuning);
+        self.retained.push(Box::new(server));
+        let transferred = match transferred {
+            Ok(transferred) => transferred,
+            Err(failure) if failure.phase == Phase::Transfer.name() => {
+                return Err(self.cause_of(roll_back(source, failure)))
+            }
+            Err(failure) => return Err(roll_back(source, failure)),
+        };
         // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
         drop(pages);
         let (mut admitted, mut notes) = (admitted, source.notes());
@@ -285,7 +286,7 @@ impl SourceRun<'_> {
             .map(|server| (server, transferred.held.captured.later_bytes));
         let decided = self.decide(source, peer, admitted.survey.pid, served)?;
         let mut migrated = self.final_report(peer, admitted, tuning, transferred, decided);
-        let (report, data) = (&mut migrated.report, &self.resources.data);
+        let (report, data) = (&mut migrated.report, &self.data);
         report.notes.extend(notes.into_iter().chain(data.notes()));
         let earlier_bytes = [precopied.bytes, prepared.copied_bytes, data.bytes()];
         report.bytes = earlier_bytes

@@ -7,6 +7,7 @@ use crate::machine::Route;
 use crate::migrate::causes::reason_or;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
+use crate::migrate::source::EarlyStreams;
 use crate::migrate::source::Peer;
 use crate::migrate::source::Preparation;
 use crate::migrate::source::SourceRun;
@@ -64,6 +65,7 @@ impl SourceRun<'_> {
         Peer { link, .. }: &Peer,
         plan: &Plan,
         prepared: &mut Preparation,
+        early: EarlyStreams,
         planned: Tuning,
     ) -> Result<(PageTotals, PageLink, Tuning), Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
@@ -76,15 +78,16 @@ impl SourceRun<'_> {
             };
         }
         let (source, meter) = (prepared.source.as_mut(), &prepared.meter);
-        let (opened, first, count) = (
-            self.resources.pages.take(),
-            self.resources.first_stream.take(),
-            planned.streams,
-        );
+
         let has_store = strategy.needs_store && plan.request.store.is_some();
         let send = |phases: &Phases<'_>| {
-            let open = || open_streams(agent, (&address, migration), first, count, cancel);
-            let pages = opened.map_or_else(open, Ok)?;
+            let open =
+                |first| open_streams(agent, (&address, migration), first, planned.streams, cancel);
+            let pages = match early {
+                EarlyStreams::None => open(None)?,
+                EarlyStreams::First(first) => open(Some(first))?,
+                EarlyStreams::All(pages) => pages,
+            };
             let begun = |number, bytes| meter.begin_round(phases, number, bytes);
             let rounds = Rounds {
                 begun: &begun,
@@ -114,7 +117,7 @@ impl SourceRun<'_> {
             self.group.agree(true, cancel)?;
             source.wait_until_idle()?;
             self.group.agree(true, cancel)?;
-            self.resources.data.before_freeze(phases)?;
+            self.data.before_freeze(phases)?;
             Ok((sent, pages))
         };
         let (sent, pages) = self.phases.run(Phase::Precopy, |phases| {

@@ -10,6 +10,7 @@ use crate::migrate::private_copies;
 use crate::migrate::source::meter::Meter;
 use crate::migrate::source::precopy;
 use crate::migrate::source::Admitted;
+use crate::migrate::source::EarlyStreams;
 use crate::migrate::source::Peer;
 use crate::migrate::source::Preparation;
 use crate::migrate::source::SourceRun;
@@ -39,7 +40,7 @@ impl SourceRun<'_> {
         Tuning {
             strategy, streams, ..
         }: Tuning,
-    ) -> Result<Preparation, Failure> {
+    ) -> Result<(Preparation, EarlyStreams), Failure> {
         let Admitted {
             plan,
             survey,
@@ -52,29 +53,30 @@ impl SourceRun<'_> {
             true => survey.memory_bytes,
             false => 0,
         };
-        let meter = Meter::default();
-        self.phases.run(Phase::Prepare, |phases| {
+        let (meter, mut early) = (Meter::default(), EarlyStreams::None);
+        let prepared = self.phases.run(Phase::Prepare, |phases| {
             // First, since it may take hours, in which the supervisor must work as usual.
-            self.resources.data = DataDeparture::begin(
+            self.data = DataDeparture::begin(
                 agent,
                 (migration, plan),
                 (&peer.link, &address),
                 (survey, &renumbering.map),
                 cancel,
             )?;
-            self.resources.data.converge(phases)?;
+            self.data.converge(phases)?;
             // Not earlier: on the destination it could take the PID of a process that arrives.
             if let Some(table) = agent.machine.ties().filter(|_| survey.leaves_a_port()) {
                 let (transport, address) = (agent.transport.clone(), self.address.clone());
                 let call =
                     move || workload_call::call(transport.as_ref(), &address, Purpose::Forwarding);
-                self.resources.standby =
+                let standby =
                     standby::begin(&table, migration, move || call().map_err(io::Error::other));
+                self.retained.push(Box::new(standby));
             }
             if let Some(member) = &plan.member {
                 self.group.agree(true, cancel)?;
                 // A member may mount the data of another, and its unit may start that of another unless that is fenced.
-                self.resources.data.place(agent, &peer.link)?;
+                self.data.place(agent, &peer.link)?;
                 self.group.agree(true, cancel)?;
                 // Containers may share volumes and networks.
                 self.group.wait_for_turn(member.predecessors, cancel)?;
@@ -117,11 +119,10 @@ impl SourceRun<'_> {
                         .and_then(|pages| {
                             let progress =
                                 &mut |sent: PageTotals| meter.advance(phases, sent.bytes);
-                            source.head_start(
-                                &self.resources.pages.insert(pages).all,
-                                (&rounds, head_start),
-                                progress,
-                            )
+                            let sent =
+                                source.head_start(&pages.all, (&rounds, head_start), progress);
+                            early = EarlyStreams::All(pages);
+                            sent
                         });
                 sent.map_err(|failure| precopy::cause(agent, cancel, deadline, failure))?;
                 meter.pause();
@@ -130,7 +131,7 @@ impl SourceRun<'_> {
                 && !admitted.has_private_copies
             {
                 // After a long preparation, a firewall might have forgotten the idle connection.
-                self.resources.first_stream = Some(connect_for(
+                early = EarlyStreams::First(connect_for(
                     agent,
                     &address,
                     Purpose::Pages(migration),
@@ -169,6 +170,13 @@ impl SourceRun<'_> {
                 has_room: prepared.has_room,
                 meter,
             })
-        })
+        });
+        match prepared {
+            Ok(prepared) => Ok((prepared, early)),
+            Err(failure) => {
+                self.retained.push(Box::new(early));
+                Err(failure)
+            }
+        }
     }
 }

@@ -28,11 +28,12 @@ use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::kernel::PageTotals;
 
 impl SourceRun<'_> {
-    /// Runs the phases from the freeze to the rebuild.
+    /// Runs the phases from the freeze to the rebuild. Takes the `server` if memory is left for post-copy.
     pub(super) fn stop_and_copy(
         &mut self,
         source: &mut dyn Source,
         (peer, pages): (&Peer, &dyn Connection),
+        server: &mut Option<PageServer>,
         admitted: &Admitted,
         tuning: Tuning,
     ) -> Result<Transferred, Failure> {
@@ -42,7 +43,9 @@ impl SourceRun<'_> {
 
         self.ensure_within_limit(plan, tuning, &held)?;
         let totals = self.transfer(source, (&peer.link, pages), &held.captured, admitted)?;
-        let server = self.serve(source)?;
+        let server = source
+            .memory()?
+            .and_then(|memory| Some(server.take()?.serve(memory)));
         let ready = self.rebuild(&peer.link, &admitted.survey)?;
         // Until all are ready, a cancellation and the limit of the downtime still count.
         self.wait_for_group()?;
@@ -69,8 +72,7 @@ impl SourceRun<'_> {
         captured: &Captured,
         admitted: &Admitted,
     ) -> Result<PageTotals, Failure> {
-        let (agent, renumbering, data) =
-            (self.agent, &admitted.renumbering, &mut self.resources.data);
+        let (agent, renumbering, data) = (self.agent, &admitted.renumbering, &mut self.data);
         self.phases.run(Phase::Transfer, |phases| {
             let shares_data = admitted
                 .plan
@@ -119,12 +121,6 @@ impl SourceRun<'_> {
             })?;
             Ok(totals)
         })
-    }
-
-    /// Starts serving post-copy page requests, if any memory stays on the source.
-    fn serve(&mut self, source: &dyn Source) -> Result<Option<PageServer>, Failure> {
-        let memory = source.memory()?;
-        Ok(memory.and_then(|memory| Some(self.resources.server.take()?.serve(memory))))
     }
 
     fn rebuild(&mut self, link: &Link, survey: &Survey) -> Result<Ready, Failure> {
