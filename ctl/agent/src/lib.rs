@@ -46,8 +46,6 @@ mod loading;
 pub mod peer;
 mod users;
 
-mod workload_call;
-
 pub mod commit;
 mod ties;
 pub mod way_back;

@@ -11,7 +11,6 @@ use crate::plan::Plan;
 use crate::users;
 use crate::watch::watched;
 use crate::watch::Requester;
-use crate::workload_call;
 use pmig_net::transport::Connection;
 use pmig_proto::printable;
 use pmig_proto::read_body;
@@ -124,15 +123,13 @@ impl MigrateOrder {
             .sanitized()
         };
         let address = agent.address_of(host);
-        let mut connection =
-            workload_call::call(agent.transport.as_ref(), &address, Purpose::Migration).map_err(
-                |mut failure| {
-                    if failure.code == FailureCode::Forbidden {
-                        failure.message += ", so migrate it from there";
-                    }
-                    on_host(failure)
-                },
-            )?;
+        let mut connection = peer::call(agent.transport.as_ref(), &address, Purpose::Migration)
+            .map_err(|mut failure| {
+                if failure.code == FailureCode::Forbidden {
+                    failure.message += ", so migrate it from there";
+                }
+                on_host(failure)
+            })?;
         // TCP keepalive notices a host that is gone.
         peer::leave_to_control_link(agent, connection.as_ref())?;
         write_body(connection.as_mut(), &Forwarded { relay, order: self })?;
@@ -160,8 +157,6 @@ impl MigrateOrder {
 
 /// Carries out the order of a job's home node. The caller knows the ID of a relay only if it has had the job.
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
-    // The job would arrive elsewhere with this host's rights.
-    workload_call::accept(agent, connection.as_mut())?;
     let Forwarded { relay, mut order } = read_body(connection.as_mut())?;
     let run = || {
         let job = whereabouts::local_job(agent, relay).map_err(system_error("the relay"))?;

@@ -64,27 +64,7 @@ pub(crate) fn greet(
         Purpose::Migrate(_) | Purpose::Inspect | Purpose::Join => {
             silence.saturating_mul(FACTS_TIMEOUT_FACTOR)
         }
-        Purpose::Copies(_)
-        | Purpose::Pages(_)
-        | Purpose::Stripes(_)
-        | Purpose::Memory(_)
-        | Purpose::Status
-        | Purpose::Doubts
-        | Purpose::Processes
-        | Purpose::RecallVisitor(_)
-        | Purpose::Migration
-        | Purpose::Recall
-        | Purpose::Ownership
-        | Purpose::Custody
-        | Purpose::Forwarding
-        | Purpose::Logs
-        | Purpose::Changes
-        | Purpose::Mail
-        | Purpose::WayBack
-        | Purpose::CallBack
-        | Purpose::Tie(..)
-        | Purpose::Direct(..)
-        | Purpose::Query(_) => silence,
+        _ => silence,
     };
     buffers::fit(connection.socket());
     connection

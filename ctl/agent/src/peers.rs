@@ -5,8 +5,12 @@ use crate::commit::custody;
 use crate::commit::mail;
 use crate::commit::switchover;
 use crate::commit::visits;
+use crate::config::PeerPolicy;
 use crate::way_back;
 use pmig_net::transport::buffers;
+use pmig_ties::calls;
+use pmig_ties::direct;
+use pmig_ties::forwarding::inlet;
 use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
@@ -124,11 +128,10 @@ fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
     // Never block on a rejected caller.
     let _ = connection.set_write_timeout(Some(Duration::from_millis(100)));
     let message = format!("the agent already serves {limit} connections");
-    let _ = write_body(
+    turn_away(
         connection.as_mut(),
-        &Abort(Failure::new(FailureCode::Busy, message)),
+        Failure::new(FailureCode::Busy, message),
     );
-    connection.shutdown();
 }
 
 /// Reads the `Hello` and serves its purpose.
@@ -144,129 +147,116 @@ pub(crate) fn answer(
     connection
         .set_write_timeout(Some(silence))
         .map_err(pmig_proto::system_error("the connection"))?;
-    let result = read_body::<Hello>(connection.as_mut()).map_err(Failure::from);
-    let hello = match result {
-        Ok(hello) => hello,
-        Err(failure) => {
-            // Whatever protocol the caller speaks, the reply's header tells it this agent's version.
-            let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
-            connection.shutdown();
-            return Err(failure);
-        }
-    };
-    tracing::debug!(peer = connection.peer(), agent = hello.agent, purpose = ?hello.purpose, "hello");
-    if caller == Caller::Stranger && hello.purpose != Purpose::Join {
-        let text = "this host only talks to members of its cluster: see `pmigctl trust join`";
-        let failure = Failure::new(FailureCode::NotEncrypted, text);
-        let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
-        connection.shutdown();
-        return Err(failure);
-    }
-    if caller != Caller::Stranger {
-        agent.transport.learn(&hello.revoked);
-        buffers::fit(connection.socket());
-    }
+    let hello = read_body::<Hello>(connection.as_mut()).map_err(Failure::from);
+    // Whatever protocol the caller speaks, the header of the reply tells it this agent's version.
+    let hello = hello
+        .and_then(|hello| authorize(agent, connection.as_ref(), &caller, &hello).map(|()| hello))
+        .map_err(|failure| turn_away(connection.as_mut(), failure))?;
     match hello.purpose {
-        Purpose::Join => admit(agent, connection.as_mut(), &caller),
         Purpose::Migrate(migration) => receive_migration(agent, connection, &hello, migration),
         Purpose::Copies(migration) => deliver(agent, connection, migration, Channel::Copies),
         Purpose::Pages(migration) => deliver(agent, connection, migration, Channel::Pages),
         Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
-        Purpose::Ownership => {
-            welcome(agent, connection.as_mut())?;
-            ownership::answer(agent, connection.as_mut())
-        }
-        Purpose::Custody => {
-            welcome(agent, connection.as_mut())?;
-            custody::answer(agent, connection.as_mut())
-        }
-        Purpose::Changes => {
-            welcome(agent, connection.as_mut())?;
-            conflicts::answer(agent, connection.as_mut())
-        }
-        Purpose::Mail => {
-            welcome(agent, connection.as_mut())?;
-            mail::receive(agent, connection.as_mut())
-        }
-        Purpose::Logs => {
-            welcome(agent, connection.as_mut())?;
-            visits::receive_logs(agent, connection.as_mut())
-        }
-        Purpose::Query(migration) => settle(agent, connection, migration),
-        Purpose::Status => {
-            welcome(agent, connection.as_mut())?;
-            let reply =
-                status_for(agent, &connection.identity()).map_or_else(Reply::Failed, Reply::Status);
-            Ok(write_body(connection.as_mut(), &reply)?)
-        }
-        // The queries would reveal the IDs of other nodes' migrations to a cluster member.
-        Purpose::Doubts if caller != Caller::Anybody => Err(Failure::new(
-            FailureCode::ProtocolError,
-            "cluster members are queried on their own port",
-        )),
-        Purpose::Doubts => {
-            welcome(agent, connection.as_mut())?;
-            resolution::ask_caller(agent, hello.journal, connection.as_mut());
-            Ok(())
-        }
-        Purpose::Processes => {
-            welcome(agent, connection.as_mut())?;
-            let policy = agent
-                .options
-                .config
-                .read()
-                .map(|config| config.peer(&connection.identity()));
-            let all = policy.and_then(|own| {
-                policy::ensure_permitted(&own)
-                    .map(|()| processes::of_host(agent, own.users.as_deref()))
-            });
-            Ok(write_body(connection.as_mut(), &pmig_proto::Answer(all))?)
-        }
-        Purpose::Tie(migration, epoch) => {
-            welcome(agent, connection.as_mut())?;
-            pmig_ties::calls::answer(agent, connection, migration, epoch)
-        }
-        Purpose::Recall => {
-            welcome(agent, connection.as_mut())?;
-            recall::owner::answer(agent, connection)
-        }
-        Purpose::WayBack => {
-            welcome(agent, connection.as_mut())?;
-            crate::workload_call::accept(agent, connection.as_mut())?;
-            way_back::call_back(agent, connection.as_mut())
-        }
-        Purpose::CallBack => {
-            welcome(agent, connection.as_mut())?;
-            way_back::call_back(agent, connection.as_mut())
-        }
-        Purpose::Forwarding => {
-            welcome(agent, connection.as_mut())?;
-            crate::workload_call::accept(agent, connection.as_mut())?;
-            pmig_ties::forwarding::inlet::answer(agent, connection)
-        }
-        Purpose::Direct(migration, epoch) => {
-            welcome(agent, connection.as_mut())?;
-            pmig_ties::direct::answer(agent, connection.as_ref(), migration, epoch)
-        }
-        Purpose::Migration => {
-            welcome(agent, connection.as_mut())?;
-            migrate_order::answer(agent, connection)
-        }
-        Purpose::RecallVisitor(export) => {
-            welcome(agent, connection.as_mut())?;
-            recall::visitors::answer(agent, export, connection.as_mut())
-        }
         Purpose::Inspect => {
             welcome_with(agent, connection.as_mut(), agent.machine.facts()?)?;
             destination::admit::inspect(agent, connection, &hello)
         }
+        Purpose::Join => admit(agent, welcome(agent, connection)?.as_mut(), &caller),
+        Purpose::Ownership => ownership::answer(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Custody => custody::answer(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Changes => conflicts::answer(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Mail => mail::receive(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Logs => visits::receive_logs(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Query(migration) => settle(agent, welcome(agent, connection)?, migration),
+        Purpose::Recall => recall::owner::answer(agent, welcome(agent, connection)?),
+        Purpose::Forwarding => inlet::answer(agent, welcome(agent, connection)?),
+        Purpose::Migration => migrate_order::answer(agent, welcome(agent, connection)?),
+        Purpose::WayBack | Purpose::CallBack => {
+            way_back::call_back(agent, welcome(agent, connection)?.as_mut())
+        }
+        Purpose::Tie(migration, epoch) => {
+            calls::answer(agent, welcome(agent, connection)?, migration, epoch)
+        }
+        Purpose::Direct(migration, epoch) => direct::answer(
+            agent,
+            welcome(agent, connection)?.as_ref(),
+            migration,
+            epoch,
+        ),
+        Purpose::RecallVisitor(export) => {
+            recall::visitors::answer(agent, export, welcome(agent, connection)?.as_mut())
+        }
+        Purpose::Status => {
+            let status = status_for(agent, &connection.identity());
+            let reply = status.map_or_else(Reply::Failed, Reply::Status);
+            Ok(write_body(welcome(agent, connection)?.as_mut(), &reply)?)
+        }
+        Purpose::Doubts => {
+            resolution::ask_caller(agent, hello.journal, welcome(agent, connection)?.as_mut());
+            Ok(())
+        }
+        Purpose::Processes => {
+            let mut connection = welcome(agent, connection)?;
+            let all = policy_for(agent, &connection.identity())
+                .map(|policy| processes::of_host(agent, policy.users.as_deref()));
+            Ok(write_body(connection.as_mut(), &pmig_proto::Answer(all))?)
+        }
     }
+}
+
+/// Fails unless `caller` may call for the purpose of its `hello`.
+fn authorize(
+    agent: &Agent,
+    connection: &dyn Connection,
+    caller: &Caller,
+    hello: &Hello,
+) -> Result<(), Failure> {
+    let purpose = hello.purpose;
+    tracing::debug!(
+        peer = connection.peer(),
+        agent = hello.agent,
+        ?purpose,
+        "hello"
+    );
+    if *caller == Caller::Stranger {
+        let text = "this host only talks to members of its cluster: see `pmigctl trust join`";
+        return match purpose {
+            Purpose::Join => Ok(()),
+            _ => Err(Failure::new(FailureCode::NotEncrypted, text)),
+        };
+    }
+    agent.transport.learn(&hello.revoked);
+    buffers::fit(connection.socket());
+    // The queries would reveal the IDs of other nodes' migrations to a cluster member.
+    if purpose == Purpose::Doubts && *caller != Caller::Anybody {
+        let text = "cluster members are queried on their own port";
+        return Err(Failure::new(FailureCode::ProtocolError, text));
+    }
+    let config = &agent.options.config;
+    if purpose.needs_root() && config.read()?.peer(&connection.identity()).users.is_some() {
+        let text = "that host restricts this one to users";
+        return Err(Failure::new(FailureCode::Forbidden, text));
+    }
+    Ok(())
+}
+
+/// Tells the caller of `failure`, if it still listens, and hangs up.
+fn turn_away(connection: &mut dyn Connection, failure: Failure) -> Failure {
+    let _ = write_body(connection, &Abort(failure.clone()));
+    connection.shutdown();
+    failure
+}
+
+/// Returns the policy for `peer`, unless that may send nothing.
+fn policy_for(agent: &Agent, peer: &str) -> Result<PeerPolicy, Failure> {
+    let policy = agent.options.config.read()?.peer(peer);
+    policy::ensure_permitted(&policy).map(|()| policy)
 }
 
 /// Returns the status, without what `peer` may not know.
 fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
-    policy::ensure_permitted(&agent.options.config.read()?.peer(peer))?;
+    policy_for(agent, peer)?;
     let mut report = agent.status()?;
     report.sessions.clear();
     // A migration ID is a capability: it lets a peer send pages for the migration and claim that it is committed.
@@ -278,8 +268,11 @@ fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
     Ok(report)
 }
 
-fn welcome(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    welcome_with(agent, connection, Vec::new())
+fn welcome(
+    agent: &Agent,
+    mut connection: Box<dyn Connection>,
+) -> Result<Box<dyn Connection>, Failure> {
+    welcome_with(agent, connection.as_mut(), Vec::new()).map(|()| connection)
 }
 
 fn welcome_with(
@@ -301,7 +294,6 @@ fn welcome_with(
 
 /// Answers a request to join the cluster.
 fn admit(agent: &Agent, connection: &mut dyn Connection, caller: &Caller) -> Result<(), Failure> {
-    welcome(agent, connection)?;
     let wanted: JoinRequest = read_body(connection)?;
     match agent.transport.admit(&wanted, caller) {
         Ok(reply) => {
@@ -354,11 +346,7 @@ fn receive_migration(
                 agent, connection, hello, migration, cancel, &active, policy,
             )
         }
-        Err(failure) => {
-            let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
-            connection.shutdown();
-            Err(failure)
-        }
+        Err(failure) => Err(turn_away(connection.as_mut(), failure)),
     }
 }
 
@@ -379,7 +367,7 @@ fn deliver(
         let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
         return Err(failure);
     }
-    welcome(agent, connection.as_mut())?;
+    let connection = welcome(agent, connection)?;
     peer::leave_to_control_link(agent, connection.as_ref())?;
     let rest = match carries {
         Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
@@ -396,7 +384,6 @@ fn settle(
     mut connection: Box<dyn Connection>,
     migration: MigrationId,
 ) -> Result<(), Failure> {
-    welcome(agent, connection.as_mut())?;
     let query: Query = read_body(connection.as_mut())?;
     if query.migration != migration {
         return Err(Failure::new(

@@ -3,7 +3,6 @@
 
 use crate::agent::Agent;
 use crate::peer;
-use crate::workload_call;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
@@ -51,15 +50,8 @@ impl pmig_ties::agent::Agent for Agent {
     ) -> Result<Box<dyn Connection>, Failure> {
         let mut connection = self.transport.connect(address, peer::CONNECT_LIMIT)?;
         let hello = peer::hello(self, purpose);
-        peer::greet(connection.as_mut(), &hello, self.options.link.silence)?;
+        let welcome = peer::greet(connection.as_mut(), &hello, self.options.link.silence)?;
+        self.transport.learn(&welcome.revoked);
         Ok(connection)
-    }
-
-    fn call_as_root(
-        &self,
-        address: &PeerAddress,
-        purpose: Purpose,
-    ) -> Result<Box<dyn Connection>, Failure> {
-        workload_call::call(self.transport.as_ref(), address, purpose)
     }
 }

@@ -6,7 +6,6 @@ use crate::peer;
 use crate::plan::Plan;
 use crate::policy::Allowance;
 use crate::survey::Survey;
-use crate::workload_call;
 use pmig_core::obstacle::data::RECALL_REFUSED;
 use pmig_core::obstacle::destination::HOME_UNREACHABLE;
 use pmig_host::found::Found;
@@ -61,12 +60,11 @@ pub(crate) fn check(agent: &Agent, plan: &Plan) -> Result<(), Failure> {
     }
     let is_job =
         matches!(plan.request.target, Target::Process(_)) && plan.request.companions.is_empty();
-    let mut connection =
-        match workload_call::call(agent.transport.as_ref(), &address, Purpose::WayBack) {
-            // A host that restricts this one to users still takes a visitor, whose admission checks the way home.
-            Err(failure) if is_job && failure.code == FailureCode::Forbidden => return Ok(()),
-            connection => connection?,
-        };
+    let mut connection = match peer::call(agent.transport.as_ref(), &address, Purpose::WayBack) {
+        // A host that restricts this one to users still takes a visitor, whose admission checks the way home.
+        Err(failure) if is_job && failure.code == FailureCode::Forbidden => return Ok(()),
+        connection => connection?,
+    };
     let peer = connection.identity();
     let refuse = |cause: String, hint: String| {
         let found = Found::new(&HOME_UNREACHABLE, &cause).report();

@@ -74,6 +74,29 @@ pub enum Purpose {
     Mail,
 }
 
+impl Purpose {
+    /// Returns whether only a caller that may act as root on the callee is welcomed. The others have checks of their own.
+    pub fn needs_root(self) -> bool {
+        use Purpose::*;
+        let has_id = matches!(
+            self,
+            Memory(_)
+                | Pages(_)
+                | Query(_)
+                | Copies(_)
+                | Stripes(_)
+                | Tie(..)
+                | Direct(..)
+                | RecallVisitor(_)
+        );
+        !has_id
+            && !matches!(
+                self,
+                Migrate(_) | Inspect | Join | Status | Doubts | Processes | CallBack
+            )
+    }
+}
+
 /// Identifies a journal, and so the decisions that its agent remembers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

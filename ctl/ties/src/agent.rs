@@ -26,10 +26,4 @@ pub trait Agent: Send + Sync {
     /// Connects to the agent at `address`.
     fn call(&self, address: &PeerAddress, purpose: Purpose)
         -> Result<Box<dyn Connection>, Failure>;
-    /// Like [`Self::call`], for a purpose that needs a caller who may act as root there.
-    fn call_as_root(
-        &self,
-        address: &PeerAddress,
-        purpose: Purpose,
-    ) -> Result<Box<dyn Connection>, Failure>;
 }

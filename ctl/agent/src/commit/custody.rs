@@ -4,7 +4,7 @@
 use crate::agent::Agent;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
-use crate::workload_call;
+use crate::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::read_body;
@@ -90,8 +90,7 @@ pub(super) fn follow(
     for _ in 0..MAX_HOPS {
         let address = PeerAddress::parse(&next, agent.port())
             .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-        let mut connection =
-            workload_call::call(agent.transport.as_ref(), &address, Purpose::Custody)?;
+        let mut connection = peer::call(agent.transport.as_ref(), &address, Purpose::Custody)?;
         write_body(connection.as_mut(), &question)?;
         let answer = read_body::<Answer<Custody>>(connection.as_mut())?;
         match answer.0.map_err(Failure::sanitized)? {
@@ -107,7 +106,6 @@ pub(super) fn follow(
 
 /// Answers a call for [`Purpose::Custody`].
 pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    workload_call::accept(agent, connection)?;
     let Question { name, lineage } = read_body(connection)?;
     let custody = workloads(agent).map_or(Ok(Custody::Missing), |workloads| {
         workloads.custody(&name, &lineage)

@@ -5,7 +5,7 @@ use crate::agent::Agent;
 use crate::commit::custody;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
-use crate::workload_call;
+use crate::peer;
 use pmig_host::logs::Log;
 use pmig_net::transport::Connection;
 use pmig_proto::read_body;
@@ -72,7 +72,7 @@ pub(super) fn send(agent: &Agent, workloads: &Workloads, name: &str) -> io::Resu
     let _sending = lock(&SENDING);
     let deliver = |next: &Rival, file: Log, content: File| -> Result<(), Failure> {
         let (_, owner) = custody::follow(agent, name, next)?;
-        let mut connection = workload_call::call(agent.transport.as_ref(), &owner, Purpose::Mail)?;
+        let mut connection = peer::call(agent.transport.as_ref(), &owner, Purpose::Mail)?;
         let (name, lineage) = (name.to_owned(), next.lineage.clone());
         write_body(
             connection.as_mut(),
@@ -101,7 +101,6 @@ pub(super) fn send(agent: &Agent, workloads: &Workloads, name: &str) -> io::Resu
 
 /// Answers a call for [`Purpose::Mail`].
 pub(crate) fn receive(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    workload_call::accept(agent, connection)?;
     let Envelope {
         name,
         lineage,

@@ -5,7 +5,7 @@ use crate::agent::Agent;
 use crate::commit::custody;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
-use crate::workload_call;
+use crate::peer;
 use pmig_host::workload::Workload;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -89,8 +89,7 @@ fn ask_all(agent: &Agent, workloads: &Workloads) -> io::Result<Vec<Conflict>> {
 fn ask(agent: &Agent, workload: &Workload, rival: &Rival) -> Result<Standing, Failure> {
     let address = PeerAddress::parse(&rival.address, agent.port())
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-    let mut connection =
-        workload_call::call(agent.transport.as_ref(), &address, Purpose::Ownership)?;
+    let mut connection = peer::call(agent.transport.as_ref(), &address, Purpose::Ownership)?;
     let claim = Claim {
         workload: workload.name.clone(),
         asked_lineage: rival.lineage.clone(),
@@ -106,7 +105,6 @@ fn ask(agent: &Agent, workload: &Workload, rival: &Rival) -> Result<Standing, Fa
 
 /// Answers a call for [`Purpose::Ownership`].
 pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    workload_call::accept(agent, connection)?;
     let claim: Claim = read_body(connection)?;
     let address = PeerAddress {
         host: connection.peer(),

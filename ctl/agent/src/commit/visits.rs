@@ -6,7 +6,7 @@ use crate::commit::custody;
 use crate::commit::mail;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
-use crate::workload_call;
+use crate::peer;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -85,11 +85,7 @@ pub(crate) fn send_logs(
         cancel.check()?;
         let connection = match &mut opened {
             Some(connection) => connection,
-            None => opened.insert(workload_call::call(
-                agent.transport.as_ref(),
-                home,
-                Purpose::Logs,
-            )?),
+            None => opened.insert(peer::call(agent.transport.as_ref(), home, Purpose::Logs)?),
         };
         write_body(
             connection.as_mut(),
@@ -107,7 +103,6 @@ pub(crate) fn send_logs(
 
 /// Answers a call for [`Purpose::Logs`].
 pub(crate) fn receive_logs(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    workload_call::accept(agent, connection)?;
     while let Lines(Some((sender, chunk))) = read_body(connection)? {
         let workloads = workloads(agent).ok_or_else(|| io::ErrorKind::Unsupported.into());
         let appended = workloads.and_then(|workloads| workloads.receive_log(&sender, &chunk));

@@ -18,7 +18,6 @@ use crate::tickets::Departure;
 use crate::tickets::Flags;
 use crate::tickets::Tickets;
 use crate::watch::watched;
-use crate::workload_call;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::printable;
@@ -192,7 +191,7 @@ impl Recall<'_> {
     ) -> Result<Vec<Fate>, Failure> {
         self.cancel.check()?;
         let mut connection = loop {
-            match workload_call::call(self.agent.transport.as_ref(), address, Purpose::Recall) {
+            match peer::call(self.agent.transport.as_ref(), address, Purpose::Recall) {
                 Err(failure)
                     if matches!(
                         failure.code,

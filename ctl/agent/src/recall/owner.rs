@@ -13,7 +13,6 @@ use crate::recall::messages::Wanted;
 use crate::residents::JobInfo;
 use crate::tickets::Tickets;
 use crate::watch::watched;
-use crate::workload_call;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -34,7 +33,6 @@ use std::sync::OnceLock;
 
 /// Carries out the order of the node that has drained them.
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
-    workload_call::accept(agent, connection.as_mut())?;
     let order: Order = read_body(connection.as_mut())?;
     let (identity, host) = (connection.identity(), connection.peer());
     let report = OnceLock::new();

@@ -65,7 +65,7 @@ impl Verdict {
 
 pub(super) fn connect(agent: &dyn Agent, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {
     agent
-        .call_as_root(address, Purpose::Forwarding)
+        .call(address, Purpose::Forwarding)
         .map_err(io::Error::other)
 }
 

@@ -7,7 +7,6 @@ use crate::migrate::data::workload_of;
 use crate::migrate::data::workloads;
 use crate::peer;
 use crate::survey::Survey;
-use crate::workload_call;
 use pmig_host::found::Found;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
@@ -44,7 +43,7 @@ pub(crate) fn check(
         return Ok(());
     }
     let failed = error_of(&workload.name);
-    let mut connection = workload_call::call(agent.transport.as_ref(), address, Purpose::Changes)?;
+    let mut connection = peer::call(agent.transport.as_ref(), address, Purpose::Changes)?;
     // It reads all that has stayed in place.
     peer::leave_to_control_link(agent, connection.as_ref())?;
     let guard = cancel.guard(connection.as_ref());
@@ -76,7 +75,6 @@ fn read_chunk(connection: &mut dyn Connection) -> Result<Option<Vec<Change>>, Fa
 
 /// Answers a call for [`Purpose::Changes`].
 pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
-    workload_call::accept(agent, connection)?;
     let json = read_body::<Answer<Vec<u8>>>(connection)?.0?;
     // The caller reads its own files between two items.
     peer::leave_to_control_link(agent, connection)?;

@@ -18,7 +18,6 @@ use crate::migrate::source::Tuning;
 use crate::options::for_size;
 use crate::peer;
 use crate::peer::connect_for;
-use crate::workload_call;
 use pmig_core::phase::Phase;
 use pmig_proto::Failure;
 use pmig_proto::HeadStart;
@@ -67,8 +66,7 @@ impl SourceRun<'_> {
             // Not earlier: on the destination it could take the PID of a process that arrives.
             if let Some(table) = agent.machine.ties().filter(|_| survey.leaves_a_port()) {
                 let (transport, address) = (agent.transport.clone(), self.address.clone());
-                let call =
-                    move || workload_call::call(transport.as_ref(), &address, Purpose::Forwarding);
+                let call = move || peer::call(transport.as_ref(), &address, Purpose::Forwarding);
                 let standby =
                     standby::begin(&table, migration, move || call().map_err(io::Error::other));
                 self.retained.push(Box::new(standby));
