@@ -50,9 +50,6 @@ pub struct Workload {
     /// The directories in its data in which programs leave mail for it, by their absolute paths. Each host keeps its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maildrops: Vec<Log>,
-    /// Whether the source's rounds leave [`crate::set_aside::HOLDER`] in a replica alone. Those of 0.7.0 would delete it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub spares_set_aside: bool,
     /// The network and FUSE file systems that it has data on. The destination must have them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_mounts: Vec<PathBuf>,

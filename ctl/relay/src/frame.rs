@@ -94,16 +94,6 @@ impl Frame {
         Self::new(Kind::Ping, 0, &(), &[])
     }
 
-    /// Creates the keepalive by which an agent says that it takes direct links.
-    pub fn direct_link_offer() -> Self {
-        Self::new(Kind::Ping, 1, &(), &[])
-    }
-
-    /// Returns whether it is a [`Self::direct_link_offer`].
-    pub fn offers_direct_link(&self) -> bool {
-        self.kind() == Kind::Ping && self.sequence() != 0
-    }
-
     /// Creates a notice.
     pub fn of(notice: &Notice) -> Self {
         Self::new(Kind::Notice, 0, notice, &[])

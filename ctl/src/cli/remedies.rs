@@ -55,7 +55,7 @@ pub(crate) struct GivenFlags {
 }
 
 impl GivenFlags {
-    /// Finds the flags of the subcommand among `words`. A program that embeds this library has none.
+    /// Finds the flags of the subcommand among `words`.
     pub(crate) fn parse(
         mut command: clap::Command,
         words: impl IntoIterator<Item = OsString>,

@@ -295,19 +295,8 @@ fn user(name: &str) -> anyhow::Result<u32> {
 
 /// Returns the processes on other hosts whose home node this is.
 fn dependents(context: &Context) -> Result<Vec<TieReport>, Failure> {
-    let agent = || Client::connect(&context.socket);
-    let mut all = match agent()?.ties() {
-        // An agent of a release without relays hangs up on this request, but so does one that is busy or dying.
-        Err(failure) if failure.code == FailureCode::NoAgent => {
-            agent()?.status()?;
-            match agent()?.ties() {
-                Err(failure) if failure.code == FailureCode::NoAgent => Vec::new(),
-                all => all?,
-            }
-        }
-        all => all?,
-    };
-    all.retain(|one| one.is_home);
+    let mut all = Client::connect(&context.socket)?.ties()?;
+    all.retain(|relay| relay.is_home);
     Ok(all)
 }
 

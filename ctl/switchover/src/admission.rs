@@ -294,12 +294,6 @@ impl Workloads {
                 .flatten()
             {
                 found.push(finding(&DATA_UNPLACEABLE, item, cause));
-            } else if !workload.spares_set_aside && mount_at(&mounts, item).is_some() {
-                found.push(finding(
-                    &DATA_UNPLACEABLE,
-                    item,
-                    "a mount point needs a newer pmig on the source",
-                ));
             } else {
                 let holder = self.holder(item, &mounts)?;
                 let basis = entries

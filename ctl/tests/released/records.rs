@@ -21,7 +21,11 @@ pub(crate) fn whole<T: Serialize + DeserializeOwned>(directory: &str, extension:
         let (name, bytes) = (path.display().to_string(), fs::read(&path).expect("a file"));
         let record: T = Schema(1).parse(&bytes).expect(&name);
         let now = serde_json::to_value(Schema(1).tag(&record)).expect("encoded");
-        let released: Value = serde_json::from_slice(&bytes).expect("JSON");
+        let mut released: Value = serde_json::from_slice(&bytes).expect("JSON");
+        // It told a peer of a feature that all have now, and was only stored along with the rest.
+        if let Some(Value::Object(workload)) = released.get_mut("workload") {
+            workload.remove("spares_set_aside");
+        }
         crate::covers::assert_covers(&name, &now, &released, &[]);
         record
     };

@@ -51,7 +51,7 @@ struct Heard {
     /// The other end's last word.
     end: AtomicBool,
     is_lost: AtomicBool,
-    takes_direct_links: AtomicBool,
+
     /// Frames and bytes, in both directions.
     traffic: [AtomicU64; 2],
 }
@@ -136,7 +136,7 @@ impl Carrier {
         let thread = thread::Builder::new().name("tie input".into());
         let (sender, failures) = mpsc::sync_channel(MAX_FAILURES);
         thread.spawn(move || receive(from, to, &seen, &sender))?;
-        let mut carrier = Self {
+        Ok(Self {
             connection,
             local,
             input: Vec::new(),
@@ -145,9 +145,7 @@ impl Carrier {
             sent_at: Instant::now(),
             heard,
             failures,
-        };
-        carrier.send(&[Frame::direct_link_offer()]);
-        Ok(carrier)
+        })
     }
 
     /// Waits at most `limit` for frames of the local end, or until `other` is readable.
@@ -211,10 +209,6 @@ impl Carrier {
         all.map(|text| format!("on the other host, {text}"))
     }
 
-    pub(super) fn takes_direct_links(&self) -> bool {
-        self.heard.takes_direct_links.load(Ordering::Relaxed)
-    }
-
     pub(super) fn is_lost(&self) -> bool {
         self.heard.is_lost.load(Ordering::Acquire)
     }
@@ -255,9 +249,6 @@ fn receive(
     let mut input = BufReader::with_capacity(READ_BYTES, connection);
     while let Ok(frame) = Frame::read(&mut input) {
         if frame.kind() == Kind::Ping {
-            heard
-                .takes_direct_links
-                .fetch_or(frame.offers_direct_link(), Ordering::Relaxed);
             continue;
         }
         // The owner notices a local end that is gone, and still needs the other's last word.

@@ -287,7 +287,7 @@ impl Proxy<'_> {
             carrier.send(&frames);
             let traffic @ [frames, _] = carrier.take_traffic();
             self.table.count_traffic(self.key, traffic);
-            if let Some(direct) = direct.as_mut().filter(|_| carrier.takes_direct_links()) {
+            if let Some(direct) = &mut direct {
                 let traffic = direct.update(frames, |text| self.table.report(self.record, text));
                 self.table.count_traffic(self.key, traffic);
             }

@@ -162,7 +162,6 @@ impl Host {
             unit: Some(UNIT.into()),
             lineage: "first".into(),
             items,
-            spares_set_aside: true,
             ..Workload::default()
         };
         Ok(Self {

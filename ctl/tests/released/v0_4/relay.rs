@@ -5,7 +5,6 @@ use super::file;
 use crate::golden;
 use crate::v0_3::relay::*;
 use pmig_relay::files::*;
-use pmig_relay::frame::Frame;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox::Order;
 use pmig_relay::message::Event;
@@ -97,7 +96,6 @@ fn messages_and_images_keep_their_bytes() {
     };
     let buffer = Message::Channel(1002, Event::PassedSendBuffer(1003));
     let lines = [
-        format!("offer {}", golden::hex(Frame::direct_link_offer().bytes())),
         encoded("failed", Notice::Failed("cause".into())),
         encoded("send-buffer", buffer),
         encoded("view", view),

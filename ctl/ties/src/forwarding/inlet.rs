@@ -203,9 +203,8 @@ impl Caller<'_> {
             (_, None) => return Ok(Verdict::Unknown),
             (Call::End, Some(inlet)) => end(self.table, &inlet)?,
             (_, Some(inlet)) if !self.enter(&inlet)? => return Ok(Verdict::Unknown),
-            (Call::Open(channel, client), _) => return self.open(channel, &client, None),
-            (Call::OpenUnix(channel, client, group), _) => {
-                return self.open(channel, &client, Some(&group))
+            (Call::Open(channel, client, group), _) => {
+                return self.open(channel, &client, group.as_ref())
             }
             (Call::Start(_) | Call::Link | Call::Datagrams(_), _) => {}
         }

@@ -390,13 +390,11 @@ impl Dispatcher {
             endpoint: endpoint.clone(),
             user,
         };
-        let call = match endpoint {
-            Endpoint::Unix { peer_ids, .. } => {
-                Call::OpenUnix(self.last_id, client, ClientGroup::of(peer_ids[1])?)
-            }
-            _ => Call::Open(self.last_id, client),
+        let group = match endpoint {
+            Endpoint::Unix { peer_ids, .. } => Some(ClientGroup::of(peer_ids[1])?),
+            _ => None,
         };
-        let verdict = self.ask(session, call)?;
+        let verdict = self.ask(session, Call::Open(self.last_id, client, group))?;
         if verdict == Verdict::Done {
             let spec = ChannelSpec {
                 id: self.last_id,

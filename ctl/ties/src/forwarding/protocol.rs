@@ -24,12 +24,10 @@ pub(super) enum Call {
     Start(WorkloadId),
     /// Link that forwarder to this connection.
     Link,
-    /// Connect a client, as this channel.
-    Open(ChannelId, Client),
+    /// Connect a client, as this channel. A unix client has a group.
+    Open(ChannelId, Client, Option<ClientGroup>),
     /// End its forwarder.
     End,
-    /// [`Self::Open`] for a unix client.
-    OpenUnix(ChannelId, Client, ClientGroup),
     /// Use this connection for [datagrams](super::datagrams). It needs no session.
     Datagrams(WorkloadId),
     /// Keep a [standby](super::standby) for the migration of this ID until the next call.

@@ -36,7 +36,7 @@ impl CpuChange {
             Some(then) if cpu_use::always_fits(then, own_cpu()?) => Self::None,
             Some(then) if plan.checkpoint.is_some() => Self::Unchecked(then.clone()),
             Some(then) => Self::Checked(then.clone()),
-            // The library's callers name no CPU, so each register counts as new.
+            // Without facts of its CPU, each register counts as new.
             None => Self::Checked(CpuFacts::default()),
         })
     }

@@ -165,7 +165,7 @@ impl HostMachine {
             workloads
                 .identify(&mut discovery.workload)
                 .map_err(&failed)?;
-            discovery.workload.spares_set_aside = true;
+
             // It returns to the first node that has drained it.
             if discovery.workload.returns_to.is_none() {
                 discovery.workload.returns_to.clone_from(&plan.returns_to);

@@ -50,7 +50,6 @@ fn only_names_container(tree: &Tree, workload: &Workload) -> bool {
                 group: workload.group.clone(),
                 surroundings: workload.surroundings.clone(),
                 returns_to: workload.returns_to.clone(),
-                spares_set_aside: workload.spares_set_aside,
                 ..Workload::default()
             }
     })
