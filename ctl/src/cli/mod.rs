@@ -25,8 +25,8 @@ pub use cluster::WhereArgs;
 use duration::parse_duration;
 pub(crate) use pmig_net::transport::address::DEFAULT_PORT;
 use shared::RateArgs;
+use shared::RequestArgs;
 pub(crate) use shared::RiskArgs;
-use shared::WorkloadArgs;
 pub(crate) use shared::DEFAULT_STATE_DIR;
 use targets::Targets;
 
@@ -53,7 +53,6 @@ use pmig_runtime::container::wrapper;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use std::ffi::OsString;
 use std::io::IsTerminal;
-use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -101,8 +100,8 @@ impl Cli {
         .map_err(|text| Self::command().error(ErrorKind::InvalidValue, text))?;
         let text = match &self.command {
             Command::Migrate(own)
-                if own.home == HomeMode::Always
-                    && (own.copy_files.is_some() || !own.copy_dirs.is_empty()) =>
+                if own.request.home == HomeMode::Always
+                    && (own.request.copy_files.is_some() || !own.request.copy_dirs.is_empty()) =>
             {
                 "--home=always serves the files from this host, so none are copied"
             }
@@ -396,28 +395,12 @@ pub struct MigrateArgs {
     /// The hosts to choose from.
     #[command(flatten)]
     pub among: WhereArgs,
-    /// Port of the destination's agent
-    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
-    pub to_port: u16,
     /// Only run the checks: print the obstacles and the estimated downtime, and migrate nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Copy open files, executables, libraries and the working directory (up to 10,000 entries and 1 GiB), as far as the
-    /// destination lacks them. `update` (the default) also overwrites older files there, `replace` newer ones too.
-    /// --dry-run and `explain` say what is copied
-    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
-    pub copy_files: Option<CopyMode>,
-    /// Also copy this directory with all below it (repeatable). It adds to the data of a service or container; other
-    /// processes can take up to 100,000 entries and 100 GiB. Implies --copy-files
-    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory)]
-    pub copy_dirs: Vec<PathBuf>,
-    /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
-    /// alone move automatically (repeatable)
-    #[arg(long = "address", value_name = "ADDRESS")]
-    pub addresses: Vec<IpAddr>,
-    /// What happens to a waiting parent, a terminal, pipes and connections that stay on this host
-    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
-    pub home: HomeMode,
+    /// What moves, and how.
+    #[command(flatten)]
+    pub request: RequestArgs,
     /// Memory transfer strategy
     #[arg(long, value_name = "HOW", value_enum, default_value_t)]
     pub strategy: StrategyName,
@@ -435,12 +418,6 @@ pub struct MigrateArgs {
     /// `2min`, `1m30s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
-    /// What moves with a service or container.
-    #[command(flatten)]
-    pub workload: WorkloadArgs,
-    /// The accepted risks.
-    #[command(flatten)]
-    pub risks: RiskArgs,
 }
 
 /// Arguments of `agent`.
@@ -484,6 +461,12 @@ pub struct HistoryArgs {
 
 /// Arguments of `explain`.
 #[derive(Args, Clone, Debug)]
+#[command(
+    mut_arg("copy_files", |flag| flag.requires("destination").help("Show what `migrate --copy-files` would copy to the destination")),
+    mut_arg("copy_dirs", |flag| flag.requires("destination").help("Show what `migrate --copy-dir` would copy to the destination (repeatable)")),
+    mut_arg("addresses", |flag| flag.help("Check as if this IP address were moved with `migrate --address` (repeatable)")),
+    mut_arg("home", |flag| flag.help("Check as for `migrate --home`"))
+)]
 pub struct ExplainArgs {
     /// What to check, with all descendants: a PID, the name of one running unit or program, `session:SID`,
     /// `cgroup:PATH`, `unit:NAME`, `NAME.service`, `container:[ENGINE/]NAME` or `compose:PROJECT`
@@ -501,27 +484,9 @@ pub struct ExplainArgs {
     /// The hosts to choose from.
     #[command(flatten)]
     pub among: WhereArgs,
-    /// Show what `migrate --copy-files` would copy to the destination
-    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update", requires = "destination")]
-    pub copy_files: Option<CopyMode>,
-    /// Show what `migrate --copy-dir` would copy to the destination (repeatable)
-    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory, requires = "destination")]
-    pub copy_dirs: Vec<PathBuf>,
-    /// Check as if this IP address were moved with `migrate --address` (repeatable)
-    #[arg(long = "address", value_name = "ADDRESS")]
-    pub addresses: Vec<IpAddr>,
-    /// Check as for `migrate --home`
-    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
-    pub home: HomeMode,
-    /// Port of the destination's agent
-    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
-    pub to_port: u16,
-    /// What moves with a service or container.
+    /// What moves, and how.
     #[command(flatten)]
-    pub workload: WorkloadArgs,
-    /// The accepted risks.
-    #[command(flatten)]
-    pub risks: RiskArgs,
+    pub request: RequestArgs,
 }
 
 /// Arguments of `resolve`.
@@ -651,6 +616,31 @@ mod tests {
     #[test]
     fn definition_is_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn explain_and_migrate_make_the_same_request() {
+        let flags = "--only --home never --copy-dir /a --leave-dir /b --address 192.0.2.5 --bandwidth 1MB --to-port 9";
+        let request = |verb: &str| {
+            let line = format!("pmigctl {verb} {flags}");
+            let cli = Cli::try_parse_from(line.split(' ')).and_then(Cli::checked);
+            match cli.expect(verb).command {
+                Command::Migrate(MigrateArgs {
+                    request, targets, ..
+                })
+                | Command::Explain(ExplainArgs {
+                    request, targets, ..
+                }) => request.for_targets(targets.first, &targets.companions),
+                other => panic!("{other:?}"),
+            }
+        };
+        let explained = request("explain 5 6 --to b");
+        assert_eq!(explained, request("migrate 5 6 b"));
+        assert_eq!(
+            (explained.copies, explained.port),
+            (Some(CopyMode::Update), 9)
+        );
+        assert!(Cli::try_parse_from(["pmigctl", "explain", "5", "--copy-files"]).is_err());
     }
 
     #[test]

@@ -1,10 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The flags that several subcommands have.
 
+use crate::cli::directories::copy_mode;
 use crate::cli::directories::parse_directory;
 use bytesize::ByteSize;
 use clap::Args;
+use pmig_agent::api::migrate::MigrateRequest;
 use pmig_core::obstacle;
+use pmig_net::transport::address::DEFAULT_PORT;
+use pmig_proto::CopyMode;
+use pmig_proto::HomeMode;
+use pmig_proto::Target;
+use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 
@@ -29,9 +36,28 @@ pub struct RateArgs {
     pub bandwidth: Option<NonZeroU64>,
 }
 
-/// What `migrate` and `explain` take along with a service or container.
+/// The flags of `migrate` that `explain` has too.
 #[derive(Args, Clone, Debug)]
-pub struct WorkloadArgs {
+pub struct RequestArgs {
+    /// Port of the destination's agent
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
+    pub to_port: u16,
+    /// Copy open files, executables, libraries and the working directory (up to 10,000 entries and 1 GiB), as far as the
+    /// destination lacks them. `update` (the default) also overwrites older files there, `replace` newer ones too.
+    /// --dry-run and `explain` say what is copied
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
+    pub copy_files: Option<CopyMode>,
+    /// Also copy this directory with all below it (repeatable). It adds to the data of a service or container; other
+    /// processes can take up to 100,000 entries and 100 GiB. Implies --copy-files
+    #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory)]
+    pub copy_dirs: Vec<PathBuf>,
+    /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
+    /// alone move automatically (repeatable)
+    #[arg(long = "address", value_name = "ADDRESS")]
+    pub addresses: Vec<IpAddr>,
+    /// What happens to a waiting parent, a terminal, pipes and connections that stay on this host
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    pub home: HomeMode,
     /// Do not add the services and containers that belong to the targets
     #[arg(long)]
     pub only: bool,
@@ -41,6 +67,28 @@ pub struct WorkloadArgs {
     /// The limit for its data.
     #[command(flatten)]
     pub rate: RateArgs,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub risks: RiskArgs,
+}
+
+impl RequestArgs {
+    /// Returns the request to migrate these targets, without a host.
+    pub(crate) fn for_targets(&self, first: Target, companions: &[Target]) -> MigrateRequest {
+        MigrateRequest {
+            companions: companions.to_vec(),
+            targets_only: self.only,
+            port: self.to_port,
+            home: self.home,
+            copies: copy_mode(self.copy_files, &self.copy_dirs),
+            copy_dirs: self.copy_dirs.clone(),
+            left_dirs: self.leave_dir.clone(),
+            addresses: self.addresses.clone(),
+            accepted: self.risks.accept.clone(),
+            bandwidth: self.rate.bandwidth,
+            ..MigrateRequest::of(first)
+        }
+    }
 }
 
 fn parse_risk(code: &str) -> Result<String, &'static str> {

@@ -4,7 +4,6 @@
 use super::ranking;
 use super::ranking::Ranked;
 use crate::cli;
-use crate::cli::directories::copy_mode;
 use crate::cli::output;
 use crate::cli::ExplainArgs;
 use crate::cmd::context::state_directory;
@@ -21,7 +20,6 @@ use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::ExitStatus;
 use pmig_proto::ObstacleReport;
-use pmig_proto::Target;
 use pmig_runtime::targets;
 use serde::Serialize;
 use std::io;
@@ -52,22 +50,18 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     let process = ProcessFacts::read(first)?.ok_or_else(|| targets::no_processes(target))?;
     let protected = process.protected(&OwnProcess::read()?);
     let is_protected = protected.is_some();
+    let request = arguments
+        .request
+        .for_targets(target.clone(), &arguments.targets.companions);
     let mut obstacles = match protected {
         Some(found) => vec![found.report()],
-        None => collect_obstacles(context, target, arguments)?,
+        None => collect_obstacles(context, &request, arguments.to.clone())?,
     };
     let (mut movable, mut hosts) = (!obstacles.iter().any(ObstacleReport::refuses), None);
     if movable && arguments.to_best {
         let quotes = Client::connect(&context.socket)?.ranking(target, &arguments.among.labels)?;
         let all = hosts.insert(ranking::checked(quotes, |to| {
-            collect_obstacles(
-                context,
-                target,
-                &ExplainArgs {
-                    to: Some(to),
-                    ..arguments.clone()
-                },
-            )
+            collect_obstacles(context, &request, Some(to))
         }));
         let best = all.first().filter(|one| one.refusal.is_none());
         movable = best.is_some();
@@ -101,25 +95,15 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
 
 fn collect_obstacles(
     context: &Context,
-    target: &Target,
-    arguments: &ExplainArgs,
+    request: &MigrateRequest,
+    to: Option<String>,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
     let request = MigrateRequest {
-        companions: arguments.targets.companions.clone(),
-        targets_only: arguments.workload.only,
-        host: arguments.to.clone().unwrap_or_default(),
-        port: arguments.to_port,
-        home: arguments.home,
-        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
-        copy_dirs: arguments.copy_dirs.clone(),
-        left_dirs: arguments.workload.leave_dir.clone(),
-        addresses: arguments.addresses.clone(),
-        accepted: arguments.risks.accept.clone(),
-        bandwidth: arguments.workload.rate.bandwidth,
-        ..MigrateRequest::of(target.clone())
+        host: to.clone().unwrap_or_default(),
+        ..request.clone()
     };
     let explainer = Explainer::new(read_only(context.machine(), &state_directory()), request);
-    Ok(match arguments.to {
+    Ok(match to {
         Some(_) => explainer.towards(context.transport().as_ref())?,
         None => explainer.here()?,
     })

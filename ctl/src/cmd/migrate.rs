@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl migrate`
 
-use crate::cli::directories::copy_mode;
 use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::progress;
@@ -34,31 +33,23 @@ pub(super) fn run(
         StrategyName::Auto if store.is_some() => StrategyName::Flush,
         other => other,
     };
+    let target = crate::cmd::target::settle(&arguments.targets.first)?;
     let request = MigrateRequest {
-        target: crate::cmd::target::settle(&arguments.targets.first)?,
-        companions: arguments.targets.companions.clone(),
-        targets_only: arguments.workload.only,
         host: arguments.host.clone(),
-        port: arguments.to_port,
         placement: arguments.to_best.then(|| Placement {
             labels: arguments.among.labels.clone(),
             is_new: false,
         }),
         dry_run: arguments.dry_run,
-        home: arguments.home,
-        without_view: false,
-        copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
-        copy_dirs: arguments.copy_dirs.clone(),
-        left_dirs: arguments.workload.leave_dir.clone(),
-        addresses: arguments.addresses.clone(),
-        accepted: arguments.risks.accept.clone(),
-        bandwidth: arguments.workload.rate.bandwidth,
-        is_recallable: false,
+
         strategy,
         store: store.transpose()?,
         streams: arguments.streams,
         timeout_ms: arguments.timeout.map(in_milliseconds),
         max_downtime: arguments.max_downtime,
+        ..arguments
+            .request
+            .for_targets(target, &arguments.targets.companions)
     };
     // The agent reports an invalid host name.
     if let Ok(peer) = request.address() {
