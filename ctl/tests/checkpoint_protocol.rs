@@ -4,10 +4,10 @@
 mod common;
 
 use common::*;
-use pmig_agent::checkpoint::api::CheckpointRequest;
-use pmig_agent::checkpoint::api::Place;
-use pmig_agent::checkpoint::api::RestoreRequest;
-use pmig_agent::checkpoint::api::Settings;
+use pmig_agent::api::checkpoint::CheckpointRequest;
+use pmig_agent::api::checkpoint::Place;
+use pmig_agent::api::checkpoint::RestoreRequest;
+use pmig_agent::api::checkpoint::Settings;
 use pmig_agent::checkpoint::saved::Saved;
 use pmig_agent::client::Client;
 use pmig_agent::fake::FakeCheckpoints;

@@ -30,7 +30,7 @@ impl Cordon {
     }
 
     /// Fails if the cordon is set.
-    pub fn ensure_lifted(&self) -> Result<(), Failure> {
+    pub(crate) fn ensure_lifted(&self) -> Result<(), Failure> {
         let text = "the destination is drained: it refuses migrations until `pmigctl undrain`";
         match self.is_set() {
             true => Err(Failure::new(FailureCode::Drained, text)),

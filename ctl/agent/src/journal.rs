@@ -214,13 +214,13 @@ impl Journal {
     }
 
     /// Returns whether a failed write has left the on-disk state unknown.
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.inner().broken
     }
 
     /// Stops all writes as if the agent had died, for crash recovery tests.
     #[doc(hidden)]
-    pub fn halt(&self) {
+    pub(crate) fn halt(&self) {
         self.inner().broken = true;
     }
 

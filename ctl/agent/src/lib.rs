@@ -19,23 +19,23 @@ mod survey;
 pub mod tickets;
 
 pub mod membership;
-pub mod registry;
+mod registry;
 
 pub mod api;
 
 pub mod journal;
 pub mod options;
-pub mod policy;
+mod policy;
 mod residents;
 
 pub mod client;
-pub mod events;
+mod events;
 mod plan;
 
 mod remedies;
 mod risks;
 
-pub mod machine;
+mod machine;
 
 pub mod fake;
 mod shared;
@@ -56,7 +56,7 @@ mod away;
 mod renumbering;
 mod ticketing;
 
-pub mod migrate;
+mod migrate;
 
 pub mod explain;
 mod watch;
@@ -64,11 +64,11 @@ mod watch;
 pub mod checkpoint;
 mod recall;
 
-pub mod cluster;
+mod cluster;
 
 mod migrate_order;
 
-pub mod peers;
+mod peers;
 
 pub mod requests;
 

@@ -134,7 +134,7 @@ pub(crate) fn max_records(policy: &PeerPolicy) -> u64 {
 
 /// The privileges and resources that one incoming migration may have, whatever its source claims.
 #[derive(Clone, Debug)]
-pub struct Allowance {
+pub(crate) struct Allowance {
     /// The unprivileged user to whom the processes must belong; `None` for root.
     pub(crate) unprivileged: Option<UnprivilegedUser>,
     /// The cgroup in which they must run, whatever they had.

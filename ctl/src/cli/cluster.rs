@@ -8,22 +8,22 @@ use pmig_agent::config::cluster::parse_label;
 
 /// Narrows the choice of a host.
 #[derive(Args, Clone, Debug, Default)]
-pub struct WhereArgs {
+pub(crate) struct WhereArgs {
     /// Choose only among hosts with this label in their configuration (repeatable)
     #[arg(long = "where", value_name = "LABEL", value_delimiter = ',', value_parser = parse_label)]
-    pub labels: Vec<String>,
+    pub(crate) labels: Vec<String>,
 }
 
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Run it on this node, as `pmigctl nodes --all` names it, or not at all
     #[arg(long, value_name = "HOST", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub on: Option<String>,
+    pub(crate) on: Option<String>,
     /// The hosts to choose from.
     #[command(flatten)]
-    pub among: WhereArgs,
+    pub(crate) among: WhereArgs,
     /// The program and its arguments
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
-    pub words: Vec<OsString>,
+    pub(crate) words: Vec<OsString>,
 }

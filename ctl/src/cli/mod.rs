@@ -16,12 +16,12 @@ pub(crate) mod set_aside;
 mod shared;
 mod targets;
 
-pub use checkpoint::CheckpointArgs;
-pub use checkpoint::InputArgs;
-pub use checkpoint::RestoreArgs;
-pub use checkpoint::SlurmArgs;
-pub use cluster::RunArgs;
-pub use cluster::WhereArgs;
+pub(crate) use checkpoint::CheckpointArgs;
+pub(crate) use checkpoint::InputArgs;
+pub(crate) use checkpoint::RestoreArgs;
+pub(crate) use checkpoint::SlurmArgs;
+pub(crate) use cluster::RunArgs;
+pub(crate) use cluster::WhereArgs;
 use duration::parse_duration;
 pub(crate) use pmig_net::transport::address::DEFAULT_PORT;
 use shared::RateArgs;
@@ -58,7 +58,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default path of the local agent's request socket.
-pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
+pub(crate) const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
 
 /// Migrate running, unmodified processes between Linux hosts.
 #[derive(Parser, Debug)]
@@ -69,13 +69,13 @@ pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";
     after_help = exit::HELP,
     max_term_width = 100
 )]
-pub struct Cli {
+pub(crate) struct Cli {
     /// Options common to all subcommands.
     #[command(flatten)]
-    pub global: GlobalArgs,
+    pub(crate) global: GlobalArgs,
     /// The subcommand.
     #[command(subcommand)]
-    pub command: Command,
+    pub(crate) command: Command,
 }
 
 /// Returns the definition of the command line.
@@ -85,7 +85,7 @@ pub fn command() -> clap::Command {
 
 impl Cli {
     /// Sorts the positional arguments into targets and a host, and rejects combinations of options that clap cannot check.
-    pub fn checked(mut self) -> Result<Self, clap::Error> {
+    pub(crate) fn checked(mut self) -> Result<Self, clap::Error> {
         match &mut self.command {
             Command::Migrate(arguments) => {
                 let words = &mut arguments.words;
@@ -139,27 +139,27 @@ impl Cli {
 
 /// Options common to all subcommands.
 #[derive(Args, Clone, Debug)]
-pub struct GlobalArgs {
+pub(crate) struct GlobalArgs {
     /// Print the result as one JSON document with a schema number
     #[arg(long, global = true)]
-    pub json: bool,
+    pub(crate) json: bool,
     /// Print more detail; repeat for debug logging
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
-    pub verbose: u8,
+    pub(crate) verbose: u8,
     /// Unix socket of the local agent
     #[arg(long, global = true, value_name = "PATH", env = "PMIG_SOCKET", default_value = DEFAULT_SOCKET)]
-    pub socket: PathBuf,
+    pub(crate) socket: PathBuf,
     /// Directory of this node's TLS certificates
     #[arg(long, global = true, value_name = "DIR", env = "PMIG_TRUST_DIR", default_value = trust::DEFAULT_DIRECTORY)]
-    pub trust_dir: PathBuf,
+    pub(crate) trust_dir: PathBuf,
     /// Configuration file
     #[arg(long, global = true, value_name = "FILE", env = "PMIG_CONFIG", default_value = config::DEFAULT_PATH)]
-    pub config: PathBuf,
+    pub(crate) config: PathBuf,
 }
 
 /// The subcommands of `trust`.
 #[derive(Subcommand, Clone, Debug)]
-pub enum TrustCommand {
+pub(crate) enum TrustCommand {
     /// Create a cluster and its certificate authority (CA), with this host as the first node
     Init {
         /// Node name [default: hostname]
@@ -213,7 +213,7 @@ pub enum TrustCommand {
 
 /// The subcommands.
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// Migrate a process and its descendants to another host
     #[command(override_usage = "pmigctl migrate [OPTIONS] <TARGET>... <HOST|--to-best>")]
     Migrate(MigrateArgs),
@@ -362,7 +362,7 @@ pub enum Command {
 
 /// A system call to block in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum WaitCall {
+pub(crate) enum WaitCall {
     /// `pause`
     Pause,
     /// `clock_nanosleep`
@@ -377,86 +377,86 @@ pub enum WaitCall {
 
 /// Arguments of `migrate`.
 #[derive(Args, Clone, Debug)]
-pub struct MigrateArgs {
+pub(crate) struct MigrateArgs {
     /// What to migrate, with all descendants: a PID, the name of one running unit or program, `session:SID`,
     /// `cgroup:PATH`, `unit:NAME`, `NAME.service`, `container:[ENGINE/]NAME` or `compose:PROJECT`. Several services and
     /// containers move together, or not at all
     #[arg(value_name = "TARGET", value_parser = Targets::parse)]
-    pub targets: Targets,
+    pub(crate) targets: Targets,
     /// Destination: `HOST[:PORT]` (name or address), or `USER@HOST` to connect over ssh
     #[arg(value_name = "HOST", required_unless_present = "to_best")]
     words: Vec<String>,
     /// The last of those words, after [`Cli::checked`].
     #[arg(skip)]
-    pub host: String,
+    pub(crate) host: String,
     /// Choose the destination among the cluster's hosts, by CPU load, memory and ties
     #[arg(long, conflicts_with = "to_port")]
-    pub to_best: bool,
+    pub(crate) to_best: bool,
     /// The hosts to choose from.
     #[command(flatten)]
-    pub among: WhereArgs,
+    pub(crate) among: WhereArgs,
     /// Only run the checks: print the obstacles and the estimated downtime, and migrate nothing
     #[arg(long)]
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
     /// What moves, and how.
     #[command(flatten)]
-    pub request: RequestArgs,
+    pub(crate) request: RequestArgs,
     /// Memory transfer strategy
     #[arg(long, value_name = "HOW", value_enum, default_value_t)]
-    pub strategy: StrategyName,
+    pub(crate) strategy: StrategyName,
     /// Transfer memory through this directory, which both hosts share (NFS, for example), so that the source can be
     /// powered off once the process has resumed. Implies --strategy flush
     #[arg(long, value_name = "DIR", required_if_eq("strategy", "flush"))]
-    pub store: Option<PathBuf>,
+    pub(crate) store: Option<PathBuf>,
     /// Number of parallel connections for memory pages [default: up to 4, by CPU count and memory size]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_STREAMS)))]
-    pub streams: Option<u8>,
+    pub(crate) streams: Option<u8>,
     /// Abort and resume the process on the source if it would be frozen for longer than this (`200ms`, `2s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub max_downtime: Option<Duration>,
+    pub(crate) max_downtime: Option<Duration>,
     /// Abort and resume the process on the source if the migration has not committed within this time (`30`, `1.5s`,
     /// `2min`, `1m30s`)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// Arguments of `agent`.
 #[derive(Args, Clone, Debug)]
-pub struct AgentArgs {
+pub(crate) struct AgentArgs {
     /// Use plain TCP between agents, without encryption or authentication: anyone who can reach the port can run
     /// programs on this host as any user
     #[arg(long)]
-    pub insecure: bool,
+    pub(crate) insecure: bool,
     /// Address and port to listen on, with TCP and for gossip with UDP; `[::]` includes IPv4
     #[arg(long, value_name = "ADDRESS:PORT", default_value_t = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, DEFAULT_PORT)))]
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// Directory of the agent's journal, history and other state
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
     /// Maximum number of concurrent migrations, incoming and outgoing together
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
-    pub max_migrations: u32,
+    pub(crate) max_migrations: u32,
     /// Treat a peer as lost after this much silence, and roll back its uncommitted migrations (`5`, `1m`)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = parse_peer_timeout)]
-    pub peer_timeout: Duration,
+    pub(crate) peer_timeout: Duration,
     /// Cache the memory of processes that migrate away, so that less is sent if they return. Uses at most this
     /// percentage of available memory, and is reclaimed under memory pressure
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
-    pub keep_memory: u32,
+    pub(crate) keep_memory: u32,
     /// Inject a fault, for tests: `source:commit:end:kill`, `destination:rebuild:error`
     #[arg(long, value_name = "SIDE:PHASE[:EDGE]:ACTION", hide = true)]
-    pub fault: Vec<Fault>,
+    pub(crate) fault: Vec<Fault>,
 }
 
 /// Arguments of `history`.
 #[derive(Args, Clone, Debug)]
-pub struct HistoryArgs {
+pub(crate) struct HistoryArgs {
     /// Print counters in Prometheus text format, for the node exporter's textfile collector
     #[arg(long, conflicts_with = "json")]
-    pub metrics: bool,
+    pub(crate) metrics: bool,
     /// The agent's state directory
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
 }
 
 /// Arguments of `explain`.
@@ -467,72 +467,72 @@ pub struct HistoryArgs {
     mut_arg("addresses", |flag| flag.help("Check as if this IP address were moved with `migrate --address` (repeatable)")),
     mut_arg("home", |flag| flag.help("Check as for `migrate --home`"))
 )]
-pub struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// What to check, with all descendants: a PID, the name of one running unit or program, `session:SID`,
     /// `cgroup:PATH`, `unit:NAME`, `NAME.service`, `container:[ENGINE/]NAME` or `compose:PROJECT`
     #[arg(value_name = "TARGET", value_parser = Targets::parse)]
-    pub targets: Targets,
+    pub(crate) targets: Targets,
     /// Further services and containers
     #[arg(value_name = "TARGET")]
     pub(crate) words: Vec<String>,
     /// Also check for obstacles on this destination
     #[arg(long, value_name = "HOST", group = "destination")]
-    pub to: Option<String>,
+    pub(crate) to: Option<String>,
     /// Rank the cluster's hosts as destinations, and say why
     #[arg(long, group = "destination")]
-    pub to_best: bool,
+    pub(crate) to_best: bool,
     /// The hosts to choose from.
     #[command(flatten)]
-    pub among: WhereArgs,
+    pub(crate) among: WhereArgs,
     /// What moves, and how.
     #[command(flatten)]
-    pub request: RequestArgs,
+    pub(crate) request: RequestArgs,
 }
 
 /// Arguments of `resolve`.
 #[derive(Args, Clone, Debug)]
-pub struct ResolveArgs {
+pub(crate) struct ResolveArgs {
     /// Migration ID as shown by `status`, or a unique prefix
-    pub migration: String,
+    pub(crate) migration: String,
     /// What to do with the copy on this host.
     #[command(flatten)]
-    pub decision: DecisionArgs,
+    pub(crate) decision: DecisionArgs,
 }
 
 /// The two choices of `resolve`.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
-pub struct DecisionArgs {
+pub(crate) struct DecisionArgs {
     /// Resume the frozen copy on this host. Use only if the other host's copy is known to be dead
     #[arg(long)]
-    pub run_here: bool,
+    pub(crate) run_here: bool,
     /// Kill the frozen copy on this host
     #[arg(long)]
-    pub kill_here: bool,
+    pub(crate) kill_here: bool,
 }
 
 /// Arguments of `doctor`.
 #[derive(Args, Clone, Debug)]
-pub struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     /// Also check compatibility with this host
     #[arg(long, value_name = "HOST")]
-    pub peer: Option<String>,
+    pub(crate) peer: Option<String>,
     /// Also save and restore built-in programs that check themselves, and describe this host for a bug report
     #[arg(long)]
-    pub self_test: bool,
+    pub(crate) self_test: bool,
     /// Port of the peer's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
-    pub to_port: u16,
+    pub(crate) to_port: u16,
 }
 
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]
-pub struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// Host to drain over ssh, as `HOST` or `USER@HOST` [default: this host]
-    pub node: Option<String>,
+    pub(crate) node: Option<String>,
     /// Drain the local host; passed to the remote command by `drain HOST`
     #[arg(long, hide = true)]
-    pub here: bool,
+    pub(crate) here: bool,
     /// Destinations, comma-separated. They share the load, and a process that one refuses is offered to the others
     /// [default: `nodes` in the configuration file, or else the best host of the cluster for each process]
     #[arg(
@@ -541,72 +541,72 @@ pub struct DrainArgs {
         value_delimiter = ',',
         conflicts_with = "labels"
     )]
-    pub to: Vec<String>,
+    pub(crate) to: Vec<String>,
     /// The hosts to choose from.
     #[command(flatten)]
-    pub among: WhereArgs,
+    pub(crate) among: WhereArgs,
     /// Port of the destinations' agents
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
-    pub to_port: u16,
+    pub(crate) to_port: u16,
     /// Show the plan and migrate nothing
     #[arg(long)]
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Only processes of this user, by name or UID (repeatable)
     #[arg(long, value_name = "USER")]
-    pub user: Vec<String>,
+    pub(crate) user: Vec<String>,
     /// Only this process (repeatable)
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(u32).range(1..))]
-    pub pid: Vec<u32>,
+    pub(crate) pid: Vec<u32>,
     /// Only processes in or below this cgroup, written as in /proc/PID/cgroup (repeatable)
     #[arg(long, value_name = "PATH")]
-    pub cgroup: Vec<String>,
+    pub(crate) cgroup: Vec<String>,
     /// Also migrate this systemd service, although it is a system daemon (repeatable)
     #[arg(long, value_name = "UNIT")]
-    pub service: Vec<String>,
+    pub(crate) service: Vec<String>,
     /// Skip these processes, their ancestors and their descendants: a PID, `session:SID`, `cgroup:PATH`, `NAME.service`
     /// or `container:NAME` (repeatable)
     #[arg(long, value_name = "TARGET")]
-    pub except: Vec<Target>,
+    pub(crate) except: Vec<Target>,
     /// Skip this user's processes, their ancestors and their descendants (repeatable)
     #[arg(long, value_name = "USER")]
-    pub except_user: Vec<String>,
+    pub(crate) except_user: Vec<String>,
     /// Also migrate system daemons, except the host's plumbing, such as sshd, cron and the container engines
     #[arg(long)]
-    pub system: bool,
+    pub(crate) system: bool,
     /// Copy files that the destinations lack, as `migrate --copy-files` does
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
-    pub copy_files: Option<CopyMode>,
+    pub(crate) copy_files: Option<CopyMode>,
     /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
     #[arg(long)]
-    pub sever: bool,
+    pub(crate) sever: bool,
     /// This host will come back: it stays drained until `undrain --recall`, and jobs wait for its files through the reboot
     #[arg(long, conflicts_with_all = ["sever", "checkpoint"])]
-    pub temporary: bool,
+    pub(crate) temporary: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
     #[arg(long, value_name = "DIR", value_parser = parse_directory)]
-    pub checkpoint: Option<PathBuf>,
+    pub(crate) checkpoint: Option<PathBuf>,
     /// Be done within this time: take the jobs with the most CPU time first, and give up those that would take too long
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub deadline: Option<Duration>,
+    pub(crate) deadline: Option<Duration>,
     /// Time limit for each migration
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    pub timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The limit for the data of services and containers.
     #[command(flatten)]
-    pub rate: RateArgs,
+    pub(crate) rate: RateArgs,
     /// Let `undrain --recall` bring back what this drain moves, as --temporary does
     #[arg(long)]
-    pub recallable: bool,
+    pub(crate) recallable: bool,
     /// The accepted risks.
     #[command(flatten)]
-    pub risks: RiskArgs,
+    pub(crate) risks: RiskArgs,
 }
 
 /// Arguments of `completions`.
 #[derive(Args, Clone, Debug)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Shell to generate completions for
-    pub shell: clap_complete::Shell,
+    pub(crate) shell: clap_complete::Shell,
 }
 
 #[cfg(test)]

@@ -15,12 +15,12 @@ pub(crate) const SCHEMA: u32 = 1;
 #[derive(Debug, Serialize)]
 pub(crate) struct Document<'a, T: Serialize> {
     /// [`SCHEMA`].
-    pub schema: u32,
+    pub(crate) schema: u32,
     /// The subcommand that ran.
-    pub command: &'a str,
+    pub(crate) command: &'a str,
     /// Its result.
     #[serde(flatten)]
-    pub result: T,
+    pub(crate) result: T,
 }
 
 /// Prints `result` of `command` as one JSON document.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// Arguments of `set-aside`.
 #[derive(Args, Clone, Debug)]
-pub struct SetAsideArgs {
+pub(crate) struct SetAsideArgs {
     /// Move this directory back to where it was; nothing is overwritten
     #[arg(long, value_name = "ID", conflicts_with = "remove")]
     pub(crate) restore: Option<String>,

@@ -22,54 +22,54 @@ const MIN_RATE: u64 = 10_000;
 
 /// `--accept`
 #[derive(Args, Clone, Debug)]
-pub struct RiskArgs {
+pub(crate) struct RiskArgs {
     /// Go on in spite of the risk with this obstacle code (repeatable)
     #[arg(long, value_name = "CODE", env = "PMIG_ACCEPT", value_delimiter = ',', value_parser = parse_risk)]
-    pub accept: Vec<String>,
+    pub(crate) accept: Vec<String>,
 }
 
 /// `--bandwidth`
 #[derive(Args, Clone, Debug)]
-pub struct RateArgs {
+pub(crate) struct RateArgs {
     /// Limit the copy of each service's or container's data, per second (`50MB`, `1GiB`)
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    pub bandwidth: Option<NonZeroU64>,
+    pub(crate) bandwidth: Option<NonZeroU64>,
 }
 
 /// The flags of `migrate` that `explain` has too.
 #[derive(Args, Clone, Debug)]
-pub struct RequestArgs {
+pub(crate) struct RequestArgs {
     /// Port of the destination's agent
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
-    pub to_port: u16,
+    pub(crate) to_port: u16,
     /// Copy open files, executables, libraries and the working directory (up to 10,000 entries and 1 GiB), as far as the
     /// destination lacks them. `update` (the default) also overwrites older files there, `replace` newer ones too.
     /// --dry-run and `explain` say what is copied
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
-    pub copy_files: Option<CopyMode>,
+    pub(crate) copy_files: Option<CopyMode>,
     /// Also copy this directory with all below it (repeatable). It adds to the data of a service or container; other
     /// processes can take up to 100,000 entries and 100 GiB. Implies --copy-files
     #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory)]
-    pub copy_dirs: Vec<PathBuf>,
+    pub(crate) copy_dirs: Vec<PathBuf>,
     /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
     /// alone move automatically (repeatable)
     #[arg(long = "address", value_name = "ADDRESS")]
-    pub addresses: Vec<IpAddr>,
+    pub(crate) addresses: Vec<IpAddr>,
     /// What happens to a waiting parent, a terminal, pipes and connections that stay on this host
     #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
-    pub home: HomeMode,
+    pub(crate) home: HomeMode,
     /// Do not add the services and containers that belong to the targets
     #[arg(long)]
-    pub only: bool,
+    pub(crate) only: bool,
     /// Leave this part of a service's or container's data on this host (repeatable)
     #[arg(long, value_name = "PATH", value_parser = parse_directory)]
-    pub leave_dir: Vec<PathBuf>,
+    pub(crate) leave_dir: Vec<PathBuf>,
     /// The limit for its data.
     #[command(flatten)]
-    pub rate: RateArgs,
+    pub(crate) rate: RateArgs,
     /// The accepted risks.
     #[command(flatten)]
-    pub risks: RiskArgs,
+    pub(crate) risks: RiskArgs,
 }
 
 impl RequestArgs {

@@ -7,11 +7,11 @@ use pmig_runtime::compose;
 
 /// What moves under one commit.
 #[derive(Clone, Debug)]
-pub struct Targets {
+pub(crate) struct Targets {
     /// The one that is named first.
-    pub first: Target,
+    pub(crate) first: Target,
     /// The others.
-    pub companions: Vec<Target>,
+    pub(crate) companions: Vec<Target>,
 }
 
 impl Targets {

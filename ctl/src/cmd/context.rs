@@ -22,15 +22,15 @@ use pmig_sys::kernel::netlink::Netlink;
 
 /// The global options, as the subcommands use them.
 #[derive(Clone, Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// Print one JSON document.
-    pub json: bool,
+    pub(crate) json: bool,
     /// Socket of the local agent.
-    pub socket: PathBuf,
+    pub(crate) socket: PathBuf,
     /// Directory of this node's TLS certificates.
-    pub trust_dir: PathBuf,
+    pub(crate) trust_dir: PathBuf,
     /// The configuration file.
-    pub config: ConfigFile,
+    pub(crate) config: ConfigFile,
 }
 
 impl Context {

@@ -51,7 +51,7 @@ mod trust;
 mod undrain;
 mod wait_in_call;
 
-pub use context::Context;
+use context::Context;
 
 use crate::cli::examples;
 use crate::cli::obstacles;

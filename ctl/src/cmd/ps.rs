@@ -4,8 +4,8 @@
 use std::io;
 use std::io::Write;
 
+use pmig_agent::api::cluster::MovedProcess;
 use pmig_agent::client::Client;
-use pmig_agent::cluster::api::MovedProcess;
 use pmig_proto::ExitStatus;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use pmig_agent::cluster::api::Quote;
+use pmig_agent::api::cluster::Quote;
 use pmig_cluster::offer::Node;
 use pmig_cluster::placement::Cost;
 use pmig_proto::ObstacleReport;

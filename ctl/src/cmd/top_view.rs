@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::collections::VecDeque;
 
-use pmig_agent::cluster::api::Processes;
+use pmig_agent::api::cluster::Processes;
 use pmig_agent::history::HistoryRecord;
 use pmig_cluster::offer::Node;
 use pmig_cluster::offer::State;

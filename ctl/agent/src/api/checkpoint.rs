@@ -15,7 +15,7 @@ use std::path::PathBuf;
 /// The name under which the configuration file has rules for checkpoints, in place of a host's.
 pub(crate) const PEER: &str = "checkpoint";
 /// The file of a series that names the process to which it belongs.
-pub const JOB_FILE: &str = ".pmig-job";
+pub(crate) const JOB_FILE: &str = ".pmig-job";
 
 /// Returns the name of the file by which a restore claims a checkpoint.
 pub fn claim_file(checkpoint: MigrationId) -> String {

@@ -12,5 +12,3 @@ mod restore_order;
 mod save;
 pub mod saved;
 pub(crate) mod schedules;
-
-pub use crate::api::checkpoint as api;

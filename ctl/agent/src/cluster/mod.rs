@@ -16,5 +16,3 @@ mod seeds;
 mod selection;
 mod sensor;
 mod service;
-
-pub use crate::api::cluster as api;

@@ -6,6 +6,6 @@ pub(crate) mod mail;
 mod outcome;
 pub(crate) mod ownership;
 pub mod recovery;
-pub mod resolution;
+pub(crate) mod resolution;
 pub(crate) mod switchover;
 pub(crate) mod visits;

@@ -4,7 +4,7 @@
 
 pub mod cluster;
 mod data;
-pub mod mistakes;
+pub(crate) mod mistakes;
 
 use bytesize::ByteSize;
 use pmig_discovery::Overrides;

@@ -3,12 +3,12 @@
 //! ([`pmig_state::restorer`]).
 
 pub(crate) mod common;
-pub mod destination;
+pub(crate) mod destination;
 pub mod machine;
 mod operations;
-pub mod parked;
+pub(crate) mod parked;
 pub mod restart_probe;
 mod set_aside;
-pub mod source;
-pub mod streams;
+pub(crate) mod source;
+pub(crate) mod streams;
 mod surroundings;

@@ -31,7 +31,7 @@ const FREEZE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Why probing a restart block failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RestartProbeError {
+pub(crate) enum RestartProbeError {
     /// The module refused.
     #[error(transparent)]
     Kernel(#[from] KernelError),

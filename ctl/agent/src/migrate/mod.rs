@@ -4,11 +4,11 @@
 mod causes;
 mod container_image;
 pub(crate) mod data;
-pub mod destination;
+pub(crate) mod destination;
 pub(crate) mod driver;
 pub(crate) mod group;
-pub mod page_link;
-pub mod phases;
+pub(crate) mod page_link;
+pub(crate) mod phases;
 mod postcopy_wait;
 mod private_copies;
-pub mod source;
+pub(crate) mod source;

@@ -2,23 +2,23 @@
 //! The real [`Source`]: captures and sends the processes of an outgoing migration.
 
 mod addresses;
-pub mod admission;
-pub mod admission_retries;
+pub(crate) mod admission;
+pub(crate) mod admission_retries;
 mod capture;
 mod checkpoint;
 mod checkpoint_data;
 mod commit;
 mod describe;
 mod forwarding;
-pub mod frozen;
+pub(crate) mod frozen;
 mod group;
 mod head_start;
 mod page_sink;
 mod pages;
-pub mod precopy;
+pub(crate) mod precopy;
 mod prepare;
 mod selection;
-pub mod survey;
+pub(crate) mod survey;
 pub(crate) mod ties;
 mod vfork;
 mod workload;

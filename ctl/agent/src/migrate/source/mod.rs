@@ -3,10 +3,10 @@
 
 pub(crate) mod admit;
 pub(crate) mod attempts;
-pub mod decision;
-pub mod hold;
+pub(crate) mod decision;
+pub(crate) mod hold;
 mod meter;
-pub mod precopy;
+pub(crate) mod precopy;
 mod prepare;
 mod report;
 mod request;
