@@ -97,7 +97,7 @@ impl Agent {
         reason: Option<String>,
     ) {
         names.retain(|name| !name.is_empty());
-        self.options.history.add_entry(HistoryEntry {
+        self.options.history.add(HistoryEntry {
             record: history_record.clone(),
             reason,
             names,

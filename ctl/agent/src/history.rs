@@ -267,16 +267,8 @@ impl History {
         Self(Some(state_dir.join(FILE_NAME)), Arc::default())
     }
 
-    /// Appends a record. Errors are only logged.
-    pub fn add(&self, history_record: &HistoryRecord) {
-        self.add_entry(HistoryEntry {
-            record: history_record.clone(),
-            reason: None,
-            names: Vec::new(),
-        });
-    }
-
-    pub(crate) fn add_entry(&self, entry: HistoryEntry) {
+    /// Appends an entry. Errors are only logged.
+    pub fn add(&self, entry: HistoryEntry) {
         if let Err(error) = self.write(entry, false) {
             tracing::warn!(%error, "cannot append a migration to the history");
         }
@@ -348,17 +340,9 @@ impl History {
         }
     }
 
-    /// [`Self::read`] with the reasons.
+    /// Returns all retained entries, oldest first. Logs a warning for each line that cannot be read.
     pub fn entries(&self) -> io::Result<Vec<HistoryEntry>> {
         Ok(self.readable_lines()?.map(|line| line.entry).collect())
-    }
-
-    /// Returns all retained records, oldest first. Logs a warning for each line that cannot be read.
-    pub fn read(&self) -> io::Result<Vec<HistoryRecord>> {
-        Ok(self
-            .readable_lines()?
-            .map(|line| line.entry.record)
-            .collect())
     }
 
     /// Returns counters in Prometheus text format. They cover all migrations ever added, including those rotated out.
@@ -407,11 +391,6 @@ fn rate_of(departures: &[HistoryRecord]) -> Option<f64> {
         .reduce(f64::max)
 }
 
-/// Returns the counters for `all` in Prometheus text format.
-pub fn metrics(all: &[HistoryRecord]) -> String {
-    exposition(all.iter().fold(Totals::default(), Totals::plus))
-}
-
 fn exposition(totals: Totals) -> String {
     let seconds = |microseconds: u64| microseconds as f64 / 1e6;
     let mut text = String::new();
@@ -448,11 +427,28 @@ fn exposition(totals: Totals) -> String {
 mod tests {
     use super::*;
 
+    fn add(history: &History, record: &HistoryRecord) {
+        history.add(HistoryEntry {
+            record: record.clone(),
+            reason: None,
+            names: Vec::new(),
+        });
+    }
+
+    fn records(history: &History) -> Vec<HistoryRecord> {
+        let entries = history.entries().expect("read").into_iter();
+        entries.map(|entry| entry.record).collect()
+    }
+
+    fn metrics(all: &[HistoryRecord]) -> String {
+        exposition(all.iter().fold(Totals::default(), Totals::plus))
+    }
+
     #[test]
     fn what_was_moved_is_known_later() {
         let directory = tempfile::tempdir().expect("a directory");
         let history = History::new(directory.path());
-        assert_eq!(history.read().expect("read"), []);
+        assert_eq!(records(&history), []);
         let moved = Ok(MigrationReport {
             pid: 7,
             downtime_us: 1_500_000,
@@ -465,14 +461,14 @@ mod tests {
             HistoryRecord::of(8, "b", &failed),
             HistoryRecord::now(9, "c", Role::Destination),
         ];
-        all.iter().for_each(|one| history.add(one));
-        assert_eq!(history.read().expect("read"), all);
+        all.iter().for_each(|one| add(&history, one));
+        assert_eq!(records(&history), all);
         let path = directory.path().join(FILE_NAME);
         let text = fs::read_to_string(&path).expect("read");
         fs::write(&path, text.repeat(ROTATE_BYTES as usize / text.len() + 1)).expect("written");
-        history.add(&all[0]);
+        add(&history, &all[0]);
         assert_eq!(fs::read_to_string(&path).expect("read").lines().count(), 1);
-        assert_eq!(history.read().expect("read").last(), Some(&all[0]));
+        assert_eq!(records(&history).last(), Some(&all[0]));
         let metrics = metrics(&all);
         for line in [
             "pmig_migrations_total{outcome=\"left\"} 1",
@@ -493,13 +489,16 @@ mod tests {
         // Four such records fill a file, and two files are kept.
         let peer = "b".repeat(ROTATE_BYTES as usize / 4);
         for (seconds, best) in (1..).zip([1, 1, 1, 1, 1, 1, 1, 1, 5, 5]) {
-            history.add(&HistoryRecord {
-                bytes: 1 << 30,
-                total_us: seconds * 1_000_000,
-                ..HistoryRecord::now(7, &peer, Role::Source)
-            });
+            add(
+                &history,
+                &HistoryRecord {
+                    bytes: 1 << 30,
+                    total_us: seconds * 1_000_000,
+                    ..HistoryRecord::now(7, &peer, Role::Source)
+                },
+            );
             assert_eq!(history.rate(), Some(f64::from(1 << 30) / f64::from(best)));
-            assert_eq!(history.departures().all, history.read().expect("read"));
+            assert_eq!(history.departures().all, records(&history));
         }
     }
 
@@ -513,10 +512,10 @@ mod tests {
             ..HistoryRecord::now(7, &"b".repeat(ROTATE_BYTES as usize / 4), Role::Source)
         };
         for count in 1..=14 {
-            history.add(&one);
+            add(&history, &one);
             let expected = metrics(&vec![one.clone(); count]);
             assert_eq!(history.metrics().expect("read"), expected);
         }
-        assert_eq!(history.read().expect("read"), vec![one; 6]);
+        assert_eq!(records(&history), vec![one; 6]);
     }
 }

@@ -277,11 +277,8 @@ pub(crate) trait Parked: Send + fmt::Debug {
     /// Takes the steps of [`Self::thaw`] that can fail, but for the last. It can still be killed.
     fn prepare_thaw(&mut self) -> Result<(), Failure>;
     /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
-    fn thaw(&mut self) -> Result<i64, Failure>;
-    /// Like [`Self::thaw`], which also settles its data and supervisor. Unless it has missing pages, `runs` may get the time before that.
-    fn thaw_and_tell(&mut self, _runs: &dyn Fn(i64)) -> Result<i64, Failure> {
-        self.thaw()
-    }
+    /// It also settles its data and supervisor. Unless it has missing pages, `runs` may get the time before that.
+    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure>;
     /// Kills it. Returns a note on what could not be removed.
     fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure>;
     /// Returns its post-copy transfer, if it has missing pages after the thaw.

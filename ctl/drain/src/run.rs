@@ -269,6 +269,34 @@ mod tests {
         fn tried(&self) -> Vec<(u32, usize)> {
             self.tried.lock().expect("not poisoned").clone()
         }
+
+        fn migrate_one(&self, pid: u32, to: usize) -> Result<Migrated, Failure> {
+            self.tried.lock().expect("not poisoned").push((pid, to));
+            if to == 0 && self.tried().len() <= self.busy_for {
+                return Err(Failure::new(FailureCode::Busy, "later").on(Side::Destination));
+            }
+            if to == 0 && self.peer_lost_at != 0 && pid >= self.peer_lost_at {
+                return Err(Failure::new(FailureCode::CannotConnect, "no route"));
+            }
+            match pid {
+                VANISHES_LATER => Err(Failure::new(FailureCode::ProcessDied, "gone")),
+                FAILS => Err(Failure::new(FailureCode::LinkLost, "cut")),
+                REFUSED_THERE if to == 0 => Err(Failure::not_movable(vec![Found::new(
+                    &destination::FILE_MISSING,
+                    "/x",
+                )
+                .report()])),
+                _ => Ok(Migrated {
+                    report: MigrationReport {
+                        destination: NAMES[to].to_owned(),
+                        destination_pid: pid,
+                        downtime_us: 7,
+                        ..MigrationReport::default()
+                    },
+                    ..Migrated::default()
+                }),
+            }
+        }
     }
 
     const NAMES: [&str; 2] = ["b", "c"];
@@ -312,21 +340,21 @@ mod tests {
             Ok(pids.chain(self.linked).map(member).collect())
         }
 
-        fn migrate_group(
+        fn migrate(
             &self,
             members: &[(u32, Target)],
             to: usize,
-            is_dry: bool,
+            _: bool,
         ) -> Result<Migrated, Failure> {
             let mut migrated = Migrated::default();
-            migrated.report.destination = NAMES[to].to_owned();
             for (pid, _) in members {
-                self.migrate(*pid, to, is_dry).map_err(|mut failure| {
+                let moved = self.migrate_one(*pid, to).map_err(|mut failure| {
                     for refusal in &mut failure.obstacles {
                         refusal.set_member(&format!("w{pid}"));
                     }
                     failure
                 })?;
+                migrated.report = moved.report;
                 migrated.members.push((format!("w{pid}"), pid + 100));
             }
             Ok(migrated)
@@ -338,34 +366,6 @@ mod tests {
                 VANISHES => Err(Failure::new(FailureCode::NoSuchProcess, "gone")),
                 NOTED => Ok(vec![Found::process(&source::PARENT_CHANGES)]),
                 _ => Ok(Vec::new()),
-            }
-        }
-
-        fn migrate(&self, pid: u32, to: usize, _: bool) -> Result<Migrated, Failure> {
-            self.tried.lock().expect("not poisoned").push((pid, to));
-            if to == 0 && self.tried().len() <= self.busy_for {
-                return Err(Failure::new(FailureCode::Busy, "later").on(Side::Destination));
-            }
-            if to == 0 && self.peer_lost_at != 0 && pid >= self.peer_lost_at {
-                return Err(Failure::new(FailureCode::CannotConnect, "no route"));
-            }
-            match pid {
-                VANISHES_LATER => Err(Failure::new(FailureCode::ProcessDied, "gone")),
-                FAILS => Err(Failure::new(FailureCode::LinkLost, "cut")),
-                REFUSED_THERE if to == 0 => Err(Failure::not_movable(vec![Found::new(
-                    &destination::FILE_MISSING,
-                    "/x",
-                )
-                .report()])),
-                _ => Ok(Migrated {
-                    report: MigrationReport {
-                        destination: NAMES[to].to_owned(),
-                        destination_pid: pid,
-                        downtime_us: 7,
-                        ..MigrationReport::default()
-                    },
-                    ..Migrated::default()
-                }),
             }
         }
     }

@@ -35,44 +35,22 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub trait Host: Sync {
     /// Returns the refusals and notes for `process`.
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
-    /// Migrates the process to the destination with index `to`, or makes a dry run of that.
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<Migrated, Failure>;
-
-    /// Returns the workloads that move as one group, given the `roots` of the selected trees.
-    #[doc(hidden)]
-    fn group(&self, _roots: &[&ProcessFacts]) -> Result<Vec<Member>, Failure> {
-        Ok(Vec::new())
-    }
-    /// Like [`Self::migrate`] for that group. Each member comes with its first process.
-    #[doc(hidden)]
-    fn migrate_group(
+    /// Migrates `targets` under one commit to the destination with index `to`, or makes a dry run of that. Each comes with
+    /// its first process.
+    fn migrate(
         &self,
-        _members: &[(u32, Target)],
-        _to: usize,
-        _is_dry: bool,
-    ) -> Result<Migrated, Failure> {
-        Err(Failure::new(
-            FailureCode::NotMovable,
-            "this host moves no groups",
-        ))
-    }
-
+        targets: &[(u32, Target)],
+        to: usize,
+        is_dry: bool,
+    ) -> Result<Migrated, Failure>;
+    /// Returns the workloads that move as one group, given the `roots` of the selected trees.
+    fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<Member>, Failure>;
     /// Returns whether all that stays is about to be stopped, so that a part of the group is worth moving.
-    #[doc(hidden)]
-    fn is_last_chance(&self) -> bool {
-        false
-    }
-
+    fn is_last_chance(&self) -> bool;
     /// Returns the names of the workloads that a member of the group is known to need, or to belong to.
-    fn links(&self, _member: &Target) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
-    }
-
+    fn links(&self, member: &Target) -> Result<Vec<String>, Failure>;
     /// Returns whether a member of the group waits for clients.
-    fn has_listener(&self, _member: &Target) -> Result<bool, Failure> {
-        Ok(false)
-    }
-
+    fn has_listener(&self, member: &Target) -> Result<bool, Failure>;
     /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
         None
@@ -286,15 +264,9 @@ impl<'a> Work<'a> {
 
     /// Tries one destination. Returns whether another should be tried.
     fn try_at(&self, batch: &mut [&mut Item], to: usize) -> bool {
-        let members: Vec<_> = batch
-            .iter()
-            .filter_map(|item| Some((item.pid, item.member.clone()?)))
-            .collect();
-        let result = match members.is_empty() {
-            true => self.host.migrate(batch[0].pid, to, self.is_dry),
-            false => self.host.migrate_group(&members, to, self.is_dry),
-        };
-        let failure = match result {
+        let target = |item: &Item| item.member.clone().unwrap_or(Target::Process(item.pid));
+        let targets = Vec::from_iter(batch.iter().map(|item| (item.pid, target(item))));
+        let failure = match self.host.migrate(&targets, to, self.is_dry) {
             Err(failure) => failure,
             Ok(migrated) => {
                 let mut remarks = migrated.notes();

@@ -250,48 +250,6 @@ impl<'a> LocalHost<'a> {
         })
     }
 
-    /// Migrates these targets under one commit. Each comes with its first process.
-    fn send(
-        &self,
-        members: &[(u32, Target)],
-        to: usize,
-        is_dry: bool,
-    ) -> Result<Migrated, Failure> {
-        let (pids, mut companions): (Vec<u32>, Vec<Target>) = members.iter().cloned().unzip();
-        let target = companions.remove(0);
-        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
-        let address = self.addresses.get(to).ok_or_else(unknown)?;
-        interrupt::check()?;
-        self.context.ssh().log_in(address)?;
-        self.in_time(
-            if is_dry { "checking" } else { "moving" },
-            &pids,
-            Route::Link,
-            |timeout_ms, progress| {
-                let placement = self.chooses.then(|| Placement {
-                    labels: self.arguments.among.labels.clone(),
-                    is_new: false,
-                });
-                let request = MigrateRequest {
-                    companions,
-                    host: if self.chooses {
-                        String::new()
-                    } else {
-                        address.host.clone()
-                    },
-                    port: address.port,
-                    placement,
-                    dry_run: is_dry,
-                    timeout_ms,
-                    ..self.request(target)
-                };
-                let agent = Client::connect(&self.context.socket)?;
-                let _guard = interrupt::guard(&agent)?;
-                agent.migrate(&request, |event| progress.show(event))
-            },
-        )
-    }
-
     fn save_to(
         &self,
         directory: &Path,
@@ -349,8 +307,45 @@ impl Host for LocalHost<'_> {
         }
     }
 
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<Migrated, Failure> {
-        self.send(&[(pid, Target::Process(pid))], to, is_dry)
+    fn migrate(
+        &self,
+        members: &[(u32, Target)],
+        to: usize,
+        is_dry: bool,
+    ) -> Result<Migrated, Failure> {
+        let (pids, mut companions): (Vec<u32>, Vec<Target>) = members.iter().cloned().unzip();
+        let target = companions.remove(0);
+        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
+        let address = self.addresses.get(to).ok_or_else(unknown)?;
+        interrupt::check()?;
+        self.context.ssh().log_in(address)?;
+        self.in_time(
+            if is_dry { "checking" } else { "moving" },
+            &pids,
+            Route::Link,
+            |timeout_ms, progress| {
+                let placement = self.chooses.then(|| Placement {
+                    labels: self.arguments.among.labels.clone(),
+                    is_new: false,
+                });
+                let request = MigrateRequest {
+                    companions,
+                    host: if self.chooses {
+                        String::new()
+                    } else {
+                        address.host.clone()
+                    },
+                    port: address.port,
+                    placement,
+                    dry_run: is_dry,
+                    timeout_ms,
+                    ..self.request(target)
+                };
+                let agent = Client::connect(&self.context.socket)?;
+                let _guard = interrupt::guard(&agent)?;
+                agent.migrate(&request, |event| progress.show(event))
+            },
+        )
     }
 
     fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<Member>, Failure> {
@@ -368,15 +363,6 @@ impl Host for LocalHost<'_> {
     fn links(&self, member: &Target) -> Result<Vec<String>, Failure> {
         group::links(member, &self.context.config.read()?)
             .map_err(pmig_proto::system_error("the services and containers"))
-    }
-
-    fn migrate_group(
-        &self,
-        members: &[(u32, Target)],
-        to: usize,
-        is_dry: bool,
-    ) -> Result<Migrated, Failure> {
-        self.send(members, to, is_dry)
     }
 
     fn is_last_chance(&self) -> bool {

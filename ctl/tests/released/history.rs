@@ -5,19 +5,36 @@ use crate::golden;
 use crate::samples;
 use crate::verbs::Host;
 use pmig_agent::history::History;
+use pmig_agent::history::HistoryEntry;
+use pmig_agent::history::HistoryRecord;
 use std::fs;
+
+fn add(history: &History, record: &HistoryRecord) {
+    history.add(HistoryEntry {
+        record: record.clone(),
+        reason: None,
+        names: Vec::new(),
+    });
+}
+
+fn records(history: &History) -> Vec<HistoryRecord> {
+    let entries = history.entries().expect("read").into_iter();
+    entries.map(|entry| entry.record).collect()
+}
 
 #[test]
 fn both_files_are_read() {
     let history = History::new(&golden::path("state"));
-    assert_eq!(history.read().expect("read"), samples::history());
+    assert_eq!(records(&history), samples::history());
 }
 
 #[test]
 fn lines_keep_their_keys() {
     let state = tempfile::tempdir().expect("a directory");
     let history = History::new(state.path());
-    samples::history().iter().for_each(|past| history.add(past));
+    samples::history()
+        .iter()
+        .for_each(|past| add(&history, past));
     let written = fs::read_to_string(state.path().join("history")).expect("read");
     let released = golden::text("state/history.old") + &golden::text("state/history");
     let lines = |text: &str| text.lines().map(golden::json).collect();
@@ -55,8 +72,7 @@ fn unreadable_lines_are_reported_and_kept() {
         assert!(lines[1].contains("schema 2"), "{log}");
     }
     let [left, _, failed] = samples::history();
-    let read = History::new(host.state.path()).read();
-    assert_eq!(read.expect("read"), [left, failed]);
+    assert_eq!(records(&History::new(host.state.path())), [left, failed]);
     assert_eq!(fs::read(&path).expect("read"), bytes);
 }
 

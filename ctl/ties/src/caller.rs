@@ -11,7 +11,6 @@ use pmig_relay::mailbox;
 use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_state::image::ties::TiesImage;
-use pmig_state::resources::ties::notes;
 use pmig_sys::net::rights;
 use std::io;
 use std::os::fd::AsFd;
@@ -37,18 +36,14 @@ impl CallerDeputy {
         caller: &Process,
         image: &TiesImage,
     ) -> io::Result<Self> {
+        let end = End::Deputy {
+            plan: None,
+            epoch: 0,
+            peer: String::new(),
+        };
         let record = Record {
-            migration,
-            process: caller.clone(),
-            is_active: false,
             is_caller: true,
-            recall: None,
-            ties: notes::kinds(image),
-            end: End::Deputy {
-                plan: None,
-                epoch: 0,
-                peer: String::new(),
-            },
+            ..Record::pending(migration, caller.clone(), image, end)
         };
         table.insert(record.clone())?;
         Ok(Self { table, record })

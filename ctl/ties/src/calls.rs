@@ -50,9 +50,7 @@ pub fn answer(
         End::FileServer { peer, .. } => (is_current, *peer) = (true, caller),
         _ => {}
     };
-    if let Err(error) = table.update(key, false, note) {
-        tracing::warn!(%error, "cannot update the record of a relay");
-    }
+    table.update_or_warn(key, note);
     // A deputy that has just ended is unknown at the next call.
     match is_current && queue.send((connection, epoch)).is_ok() {
         true => Ok(()),

@@ -219,9 +219,7 @@ fn await_fallback(agent: &dyn Agent, table: &TieTable, record: &Record) -> bool 
         }
     }
     let forget = |now: &mut Record| now.recall = now.recall.take().filter(|own| own != recall);
-    if let Err(error) = table.update(record.key(), false, forget) {
-        tracing::warn!(%error, "cannot update the record of a relay");
-    }
+    table.update_or_warn(record.key(), forget);
     true
 }
 

@@ -77,12 +77,9 @@ pub(super) fn recalled_by(record: &Record) -> Option<MigrationId> {
 
 /// Serves a deputy again, whose process has not come home after all.
 pub(super) fn resume(table: &TieTable, key: Key) {
-    let updated = table.update(key, false, |record| {
+    table.update_or_warn(key, |record| {
         record.is_active = true;
         record.recall.iter_mut().for_each(|recall| recall.by = None);
     });
-    if let Err(error) = updated {
-        tracing::warn!(%error, "cannot update the record of a relay");
-    }
     table.release(key);
 }

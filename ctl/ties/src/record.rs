@@ -6,8 +6,10 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
+use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::homefs::locks::reclaim::ServerFile;
 use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_state::resources::ties::notes;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
@@ -105,6 +107,24 @@ fn path(directory: &Path, (migration, role): Key) -> PathBuf {
 }
 
 impl Record {
+    /// Returns the record of a relay whose migration has not succeeded yet.
+    pub(crate) fn pending(
+        migration: MigrationId,
+        process: Process,
+        image: &TiesImage,
+        end: End,
+    ) -> Self {
+        Self {
+            migration,
+            process,
+            is_active: false,
+            is_caller: false,
+            recall: None,
+            ties: notes::kinds(image),
+            end,
+        }
+    }
+
     pub(crate) fn key(&self) -> Key {
         match self.end {
             End::Deputy { .. } | End::FileServer { .. } => (self.migration, Role::Source),

@@ -142,6 +142,13 @@ impl TieTable {
         entry.record.write(&self.directory, sync)
     }
 
+    /// Like [`Self::update`] without a sync, for a change that holds in this agent even if it cannot be stored.
+    pub(crate) fn update_or_warn(&self, key: Key, change: impl FnOnce(&mut Record)) {
+        if let Err(error) = self.update(key, false, change) {
+            tracing::warn!(%error, "cannot update the record of a relay");
+        }
+    }
+
     /// Removes a record, which ends its thread.
     pub(crate) fn remove(&self, key: Key) {
         let mut state = self.lock();

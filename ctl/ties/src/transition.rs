@@ -39,7 +39,6 @@ use pmig_state::engine::proxy::StartedProxy;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::ties::capture::Duty;
 use pmig_state::resources::ties::deputy::DeputyPlan;
-use pmig_state::resources::ties::notes;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
@@ -197,19 +196,15 @@ impl Transition {
     pub fn depart(&self, duty: Duty, image: &TiesImage) -> io::Result<()> {
         let (table, migration) = (self.table()?, self.key.0);
         match duty {
-            Duty::Deputy(plan) => table.insert(Record {
-                migration,
-                process: Process::of(plan.pid)?,
-                is_active: false,
-                is_caller: false,
-                recall: None,
-                ties: notes::kinds(image),
-                end: End::Deputy {
+            Duty::Deputy(plan) => {
+                let process = Process::of(plan.pid)?;
+                let end = End::Deputy {
                     plan: Some(plan),
                     epoch: 0,
                     peer: String::new(),
-                },
-            }),
+                };
+                table.insert(Record::pending(migration, process, image, end))
+            }
             Duty::Proxy(pid) => {
                 let process = Process::of(pid)?;
                 match table.records().iter().find(|one| one.process == process) {
@@ -254,21 +249,15 @@ impl Transition {
             &Order::Keep(Some(origin.clone())),
             &[],
         )?;
-        self.table()?.insert(Record {
-            migration: self.key.0,
-            process: Process::of(proxy.pid)?,
-            is_active: false,
-            is_caller: false,
-            recall: None,
-            ties: notes::kinds(image),
-            end: End::Proxy {
-                root: Process::of(root)?,
-                origin,
-                leaves_by: None,
-            },
-        })?;
+        let (table, process) = (self.table()?, Process::of(proxy.pid)?);
+        let end = End::Proxy {
+            root: Process::of(root)?,
+            origin,
+            leaves_by: None,
+        };
+        table.insert(Record::pending(self.key.0, process, image, end))?;
         // Once the journal says that the process runs here, only this record can tell its deputy of a crash.
-        Record::sync(self.table()?.directory(), self.key)
+        Record::sync(table.directory(), self.key)
     }
 
     /// Before the copy on this host is thawed.
@@ -352,9 +341,7 @@ impl Transition {
                     *root = 0;
                 }
             };
-            if let Err(error) = table.update(client.key(), false, disown) {
-                tracing::warn!(%error, "cannot update the record of a homefs client");
-            }
+            table.update_or_warn(client.key(), disown);
         }
     }
 
@@ -420,15 +407,12 @@ impl Transition {
                 return Ok(Some(plan.pid));
             }
         }
-        let activated = table.update(self.key, false, |record| {
+        table.update_or_warn(self.key, |record| {
             record.is_active = true;
             if let End::Deputy { plan, .. } = &mut record.end {
                 *plan = None;
             }
         });
-        if let Err(error) = activated {
-            tracing::warn!(%error, "cannot update the record of a relay");
-        }
         table.release(self.key);
         Ok(Some(plan.pid))
     }

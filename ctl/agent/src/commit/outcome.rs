@@ -34,7 +34,7 @@ impl Doubt {
     /// Thaws the local copy.
     fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<(), Failure> {
         if let Some(parked) = &mut self.parked {
-            self.thawed_at_ns = parked.thaw_and_tell(runs)?;
+            self.thawed_at_ns = parked.thaw(runs)?;
         }
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Doubt {
     }
 
     /// On the destination: takes ownership of the process and thaws it. Fails with `InDoubt` if the others of its group
-    /// are not prepared within `limit`. For `runs`, see [`crate::machine::Parked::thaw_and_tell`].
+    /// are not prepared within `limit`. For `runs`, see [`crate::machine::Parked::thaw`].
     pub(crate) fn run_within(
         &mut self,
         agent: &Agent,

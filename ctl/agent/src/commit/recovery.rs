@@ -154,7 +154,7 @@ fn recover_session(
             agent.checkpoints.end_stop(migration);
         }
         (Deed::TakeBack, _) => parked
-            .thaw()
+            .thaw(&|_| {})
             .map(|_| agent.checkpoints.end_stop(migration))?,
         _ => {
             parked.kill()?;

@@ -428,14 +428,12 @@ impl Parked for FakeParked {
         self.kernel.machine.step("prepare-thaw")
     }
 
-    fn thaw(&mut self) -> Result<i64, Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
         self.kernel.machine.step("thaw")?;
         self.kernel.call(|kernel| kernel.thaw(self.session))?;
-        Ok(realtime_ns())
-    }
-
-    fn thaw_and_tell(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
-        self.thaw().inspect(|thawed_at| runs(*thawed_at))
+        let thawed_at = realtime_ns();
+        runs(thawed_at);
+        Ok(thawed_at)
     }
 
     fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {

@@ -148,7 +148,7 @@ impl Machine for HostMachine {
     }
 
     fn saved_facts(&self) -> Result<HostFacts, Failure> {
-        HostFacts::from_bytes(&self.facts()?).map_err(failure(FailureCode::SystemError))
+        self.host_facts()
     }
 
     fn identify(&self, pid: u32) -> io::Result<Process> {

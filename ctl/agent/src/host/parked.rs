@@ -238,11 +238,7 @@ impl Parked for HostParked {
         Ok(())
     }
 
-    fn thaw(&mut self) -> Result<i64, Failure> {
-        self.thaw_and_tell(&|_| {})
-    }
-
-    fn thaw_and_tell(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
         // `kill` has begun: its files may be set aside, and its checkpoint restored elsewhere.
         if self.undo_log.container.is_some() && self.undo_log.left_container.is_some() {
             let text = "the container has left and cannot resume here; if its checkpoint was moved away, put that back";

@@ -108,7 +108,7 @@ pub(crate) fn commit(
             ..
         })
     ) {
-        copy.thaw()?;
+        copy.thaw(&|_| {})?;
         *parked = None;
     } else {
         copy.confirm();
