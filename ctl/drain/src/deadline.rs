@@ -66,8 +66,8 @@ impl Deadline {
     /// Returns the time that a job may take, or gives it up. A migration leaves enough for a checkpoint in case it fails.
     pub fn allow(&self, route: Route, bytes: u64) -> Result<Duration, Failure> {
         let needs = lock(&self.costs).map(|cost| {
-            cost.map_or(0.0, |own| {
-                own.fixed_seconds + bytes as f64 / own.bytes_per_second
+            cost.map_or(0.0, |cost| {
+                cost.fixed_seconds + bytes as f64 / cost.bytes_per_second
             })
         });
         let (need, mut left) = (

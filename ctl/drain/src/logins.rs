@@ -12,8 +12,8 @@ use std::collections::HashSet;
 pub(crate) fn spare(choices: &mut [Choice], processes: &[ProcessFacts], criteria: &Criteria) {
     let servers = processes
         .iter()
-        .filter(|one| LOGIN_SERVERS.contains(&one.comm.as_str()));
-    let servers: HashSet<u32> = servers.map(|one| one.pid).collect();
+        .filter(|process| LOGIN_SERVERS.contains(&process.comm.as_str()));
+    let servers: HashSet<u32> = servers.map(|process| process.pid).collect();
 
     for choice in choices {
         let Choice::Selected(process) = choice else {

@@ -84,7 +84,10 @@ pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &OwnProcess)
 
 /// Returns `pids` with all their ancestors and descendants.
 pub(super) fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
-    let parents: HashMap<u32, u32> = processes.iter().map(|one| (one.pid, one.parent)).collect();
+    let parents: HashMap<u32, u32> = processes
+        .iter()
+        .map(|process| (process.pid, process.parent))
+        .collect();
     // Init is every process's ancestor, so it is left out.
     let line = |pid: &u32| {
         let all = std::iter::successors(Some(*pid), |pid| parents.get(pid).copied());
@@ -92,7 +95,7 @@ pub(super) fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSe
     };
     let below = parents
         .keys()
-        .filter(|pid| line(pid).any(|one| pids.contains(&one)));
+        .filter(|pid| line(pid).any(|ancestor| pids.contains(&ancestor)));
     pids.iter().flat_map(line).chain(below.copied()).collect()
 }
 

@@ -210,7 +210,9 @@ impl<'a> Work<'a> {
     /// Checkpoints a process that is known to run here still, unless this host has refused it.
     pub(super) fn save(&self, item: &mut Item) {
         // A checkpoint is restored where its directory is.
-        let bars = |one: &ObstacleReport| is_of_source(one) && one.code != DIRECTORY_LOST.code;
+        let bars = |obstacle: &ObstacleReport| {
+            is_of_source(obstacle) && obstacle.code != DIRECTORY_LOST.code
+        };
         let is_due = match &item.outcome {
             Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
             other => other.stayed() && !item.obstacles.iter().any(bars),
@@ -230,12 +232,12 @@ impl<'a> Work<'a> {
     /// Takes the next process that is planned for the destination `to`, or for none yet.
     fn next(&self, to: usize) -> Option<Vec<&'a mut Item>> {
         let mut rest = lock(&self.rest);
-        let place = rest.iter().position(|batch| {
+        let index = rest.iter().position(|batch| {
             batch[0]
                 .planned
                 .map_or(!self.is_lost(to), |planned| planned == to)
         })?;
-        Some(rest.remove(place))
+        Some(rest.remove(index))
     }
 
     /// Offers a process to each destination in turn, and retries those that were busy.
@@ -305,7 +307,7 @@ impl<'a> Work<'a> {
         if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
             self.lose(|_| true);
         } else if concerns_all(failure.code) || concerns_destination(failure.code) {
-            self.lose(|one| one == to);
+            self.lose(|index| index == to);
         }
         match batch {
             [item] => {
@@ -385,8 +387,8 @@ fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<Obst
     }
 }
 
-fn is_of_source(one: &ObstacleReport) -> bool {
-    one.refuses() && one.side == Side::Source
+fn is_of_source(obstacle: &ObstacleReport) -> bool {
+    obstacle.refuses() && obstacle.side == Side::Source
 }
 
 pub(super) fn is_gone(code: FailureCode) -> bool {

@@ -77,7 +77,7 @@ impl Failures {
 
     fn lock(&self) -> MutexGuard<'_, Vec<RelayFailure>> {
         let mut all = lock(&self.all);
-        all.retain(|one| one.time > now() - MAX_AGE);
+        all.retain(|failure| failure.time > now() - MAX_AGE);
         all
     }
 
@@ -91,7 +91,7 @@ impl Failures {
         let mut all = self.lock();
         if all
             .iter()
-            .any(|one| one.migration == migration && one.message == message)
+            .any(|failure| failure.migration == migration && failure.message == message)
         {
             return;
         }
@@ -117,8 +117,8 @@ impl Failures {
     /// Leaves the failures of `migration` to the log.
     pub(crate) fn withdraw(&self, migration: MigrationId) {
         let mut all = self.lock();
-        if all.iter().any(|one| one.migration == migration) {
-            all.retain(|one| one.migration != migration);
+        if all.iter().any(|failure| failure.migration == migration) {
+            all.retain(|failure| failure.migration != migration);
             if let Err(error) = self.store(&all) {
                 tracing::warn!(%error, "cannot store the failures of the relays");
             }
@@ -127,8 +127,8 @@ impl Failures {
 
     fn store(&self, all: &[RelayFailure]) -> io::Result<()> {
         let mut text = String::new();
-        for one in all {
-            text += &(serde_json::to_string(&SCHEMA.tag(one))? + "\n");
+        for failure in all {
+            text += &(serde_json::to_string(&SCHEMA.tag(failure))? + "\n");
         }
         let unread = || io::Error::other("the earlier ones could not be read");
         let path = self.path.as_ref().ok_or_else(unread)?;
@@ -159,7 +159,7 @@ mod tests {
         load().report(migration, 7, "lost\x1b");
         let all = load().list().into_iter();
         let all: Vec<_> = all
-            .map(|one| (one.migration, one.pid, one.message))
+            .map(|failure| (failure.migration, failure.pid, failure.message))
             .collect();
         assert_eq!(all, [(migration, 7, "lost\u{fffd}".to_owned())]);
     }

@@ -218,7 +218,7 @@ fn await_fallback(agent: &dyn Agent, table: &TieTable, record: &Record) -> bool 
             return false;
         }
     }
-    let forget = |now: &mut Record| now.recall = now.recall.take().filter(|own| own != recall);
+    let forget = |now: &mut Record| now.recall = now.recall.take().filter(|noted| noted != recall);
     table.update_or_warn(record.key(), forget);
     true
 }

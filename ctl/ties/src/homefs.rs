@@ -146,7 +146,7 @@ pub(super) fn drop_locks(table: &TieTable, migration: MigrationId) {
 }
 
 fn started_by(table: &TieTable, migration: MigrationId) -> impl Iterator<Item = Record> {
-    let is_its = move |one: &Record| matches!(one.end, End::FileServer { started_by, .. } if started_by == migration);
+    let is_its = move |record: &Record| matches!(record.end, End::FileServer { started_by, .. } if started_by == migration);
     table.records().into_iter().filter(is_its)
 }
 
@@ -328,7 +328,8 @@ fn outlive(
     callers: &Receiver<Caller>,
     status: Option<ExitStatus>,
 ) {
-    let is_orderly = status.is_some_and(|own| own.success() || own.signal() == Some(libc::SIGTERM));
+    let is_orderly =
+        status.is_some_and(|status| status.success() || status.signal() == Some(libc::SIGTERM));
     if is_orderly || !matches!(record.end, End::FileServer { is_view: true, .. }) {
         return table.remove(record.key());
     }

@@ -200,7 +200,10 @@ mod tests {
     fn the_records_of_schema_1_are_read_whole() {
         let mut all = Record::all(Path::new(GOLDEN), |error| panic!("{error}"));
         all.sort_by_key(|record| (record.process.pid, record.is_active));
-        let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
+        let kinds: Vec<_> = all
+            .iter()
+            .map(|record| (record.key().1, record.is_active))
+            .collect();
         let relays = [(Role::Destination, true), (Role::Source, false)];
         let homefs = [(Role::Source, true), (Role::Destination, true)];
         let recalled = [(Role::Source, true); 2];

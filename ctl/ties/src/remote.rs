@@ -173,8 +173,8 @@ impl Proxy<'_> {
         let has_deputy = self
             .table
             .get((*migration, Role::Source))
-            .is_some_and(|own| own.is_caller);
-        has_deputy || *port == self.agent.port() && !gethostname().is_ok_and(|own| own != **host)
+            .is_some_and(|record| record.is_caller);
+        has_deputy || *port == self.agent.port() && !gethostname().is_ok_and(|name| name != **host)
     }
 
     fn connect(&self) -> Result<Box<dyn Connection>, Failure> {

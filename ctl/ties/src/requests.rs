@@ -56,10 +56,10 @@ pub fn failures(agent: &dyn Agent) -> Vec<RelayFailure> {
 
 /// Returns the failures of the relay that `migration` has made.
 pub fn failures_of(agent: &dyn Agent, migration: MigrationId) -> Vec<String> {
-    let own = failures(agent)
+    let matching = failures(agent)
         .into_iter()
         .filter(|failure| failure.migration == migration);
-    own.map(|failure| failure.message).collect()
+    matching.map(|failure| failure.message).collect()
 }
 
 /// Returns the proxy that is `pid` or its nearest such ancestor.
@@ -114,7 +114,10 @@ fn deputy(table: &TieTable, pid: u32) -> io::Result<Option<Record>> {
         // A deputy that cannot be started is given up, and the frozen copy is then killed.
         let has_failed = || {
             let failures = table.failures.list();
-            plan.is_some() && failures.iter().any(|one| one.migration == record.migration)
+            plan.is_some()
+                && failures
+                    .iter()
+                    .any(|failure| failure.migration == record.migration)
         };
         if record.process.pid == pid
             && (record.is_active || has_failed())
@@ -131,25 +134,26 @@ pub fn sever(agent: &dyn Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
     let order = |to: u32| mailbox::send(mailbox::of(to)?.as_fd(), &Order::Sever, &[]);
     let table = agent.ties();
-    let own = table.as_ref().map_or(Ok(None), |table| deputy(table, pid));
-    let (own, client) = (own.map_err(&failed)?, client_of(pid).map_err(&failed)?);
+    let deputy = table.as_ref().map_or(Ok(None), |table| deputy(table, pid));
+    let (deputy, client) = (deputy.map_err(&failed)?, client_of(pid).map_err(&failed)?);
     let proxy = match proxy_of(pid) {
         Err(failure) if failure.code == FailureCode::SystemError => return Err(failure),
         proxy => proxy,
     };
     let check = || ensure_ties_stay(agent, proxy.as_ref().ok().copied(), client);
-    if own.is_none() {
+    if deputy.is_none() {
         check()?;
     }
     client.map_or(Ok(()), order).map_err(&failed)?;
     let mut had_files = client.is_some();
     if let Some(table) = &table {
-        let is_its = |one: &&Record| matches!(one.end, End::FileServer { root, .. } if root == pid);
+        let is_its =
+            |record: &&Record| matches!(record.end, End::FileServer { root, .. } if root == pid);
         for server in table.records().iter().filter(is_its) {
             homefs::end_server(table, server);
             had_files = true;
         }
-        if let Some(record) = own {
+        if let Some(record) = deputy {
             if record.is_active {
                 home::sever(&record.process).map_err(failed)?;
             }

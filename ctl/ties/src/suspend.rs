@@ -102,8 +102,8 @@ pub(super) fn resume(table: &TieTable, mut record: Record) -> io::Result<Record>
         };
         let pid = export::resume(state, &job)?;
         record.process = Process::of(pid)?;
-        table.update(record.key(), true, |own| {
-            own.process = record.process.clone()
+        table.update(record.key(), true, |stored| {
+            stored.process = record.process.clone()
         })?;
     }
     // Once the server has answered a request, that state would repeat it.

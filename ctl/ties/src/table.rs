@@ -242,7 +242,7 @@ impl TieTable {
         let mut state = self.lock();
         while !state.is_closed {
             let mut all = state.entries.values_mut();
-            if let Some(entry) = all.find(|one| !one.is_parked && one.callers.is_none()) {
+            if let Some(entry) = all.find(|entry| !entry.is_parked && entry.callers.is_none()) {
                 let (sender, receiver) = mpsc::channel();
                 entry.callers = Some(sender);
                 self.changed.notify_all();
@@ -295,8 +295,8 @@ impl TieTable {
         let all = state.entries.values().filter(|entry| !entry.is_parked);
         let all = all.filter(|entry| !matches!(entry.record.process.find(), Ok(None)));
         let mut all: Vec<_> = all.map(report).collect();
-        all.retain(|one| one.pid != 0);
-        all.sort_by_key(|one| (one.pid, one.is_home, one.ties == ["files"]));
+        all.retain(|report| report.pid != 0);
+        all.sort_by_key(|report| (report.pid, report.is_home, report.ties == ["files"]));
         all.dedup_by(|files, first| {
             let is_same = (files.pid, files.is_home) == (first.pid, first.is_home);
             if is_same {

@@ -113,8 +113,10 @@ pub fn recover(
 ) -> io::Result<()> {
     let parked = sessions
         .iter()
-        .filter(|one| one.state == SessionState::Committed);
-    let parked: Vec<Key> = parked.map(|one| (one.migration, one.role.into())).collect();
+        .filter(|session| session.state == SessionState::Committed);
+    let parked: Vec<Key> = parked
+        .map(|session| (session.migration, session.role.into()))
+        .collect();
     let is_parked = |key: Key| parked.contains(&key);
     forwarding::transition::recover(table, &parked, &has_run)?;
     for record in table
@@ -180,15 +182,17 @@ impl Transition {
     fn records(&self) -> Option<(&TieTable, Option<Record>, Option<Record>)> {
         let table = self.table.as_deref()?;
         let mut all = table.records().into_iter();
-        let leaving = all.find(|one| departure(one).map(|by| (by, Role::Source)) == Some(self.key));
+        let leaving =
+            all.find(|record| departure(record).map(|by| (by, Role::Source)) == Some(self.key));
         Some((table, table.get(self.key), leaving))
     }
 
     /// Returns the record of the deputy that this migration has recalled.
     fn recalled(&self) -> Option<(&TieTable, Record)> {
         let table = self.table.as_deref()?;
-        let is_own =
-            |one: &Record| recalled_by(one).map(|by| (by, Role::Destination)) == Some(self.key);
+        let is_own = |record: &Record| {
+            recalled_by(record).map(|by| (by, Role::Destination)) == Some(self.key)
+        };
         Some((table, table.records().into_iter().find(is_own)?))
     }
 
@@ -207,7 +211,11 @@ impl Transition {
             }
             Duty::Proxy(pid) => {
                 let process = Process::of(pid)?;
-                match table.records().iter().find(|one| one.process == process) {
+                match table
+                    .records()
+                    .iter()
+                    .find(|record| record.process == process)
+                {
                     // It only keeps terminals open, and ends with its processes. They must not be reported as lost.
                     record if image.state.is_severed => {
                         record.inspect(|record| table.remove(record.key()));
@@ -334,7 +342,8 @@ impl Transition {
         let (Some(table), Role::Destination) = (&self.table, self.key.1) else {
             return;
         };
-        let is_its = |one: &Record| matches!(one.end, End::FileClient { root, .. } if root == pid);
+        let is_its =
+            |record: &Record| matches!(record.end, End::FileClient { root, .. } if root == pid);
         for client in table.records().into_iter().filter(is_its) {
             let disown = |record: &mut Record| {
                 if let End::FileClient { root, .. } = &mut record.end {

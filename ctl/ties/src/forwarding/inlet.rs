@@ -154,8 +154,9 @@ pub fn connections_of(
 
 /// Returns the answer for the clients of `wanted`, if that is not on this host.
 fn absence(workloads: &Workloads, wanted: &WorkloadId) -> io::Result<Option<Verdict>> {
-    let is_wanted =
-        |found: Option<Workload>| found.is_some_and(|own| WorkloadId::from(&own) == *wanted);
+    let is_wanted = |found: Option<Workload>| {
+        found.is_some_and(|workload| WorkloadId::from(&workload) == *wanted)
+    };
     // The first is cheaper, and is asked for each client and datagram.
     if is_wanted(workloads.resident(&wanted.name)?) || is_wanted(workloads.arrived(&wanted.name)?) {
         return Ok(None);
@@ -197,7 +198,9 @@ impl Caller<'_> {
             }
             (Call::Start(workload), None) => {
                 // Such a session does not have the ID of its migration.
-                standby.iter().for_each(|own| standbys.insert(id, own));
+                standby
+                    .iter()
+                    .for_each(|standby| standbys.insert(id, standby));
                 start(self.table, id, workload, self.peer.clone(), &[])?
             }
             (_, None) => return Ok(Verdict::Unknown),

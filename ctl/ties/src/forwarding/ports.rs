@@ -115,10 +115,13 @@ impl<'a> PortKeeper<'a> {
             .ports
             .iter()
             .any(|port| matches!(port, Port::Unix { .. } | Port::Udp { .. }));
-        let published = outlet.listeners.iter().filter_map(|own| match own.port {
-            Port::Published { address, .. } => self.translated.get(&address).copied(),
-            _ => None,
-        });
+        let published = outlet
+            .listeners
+            .iter()
+            .filter_map(|listener| match listener.port {
+                Port::Published { address, .. } => self.translated.get(&address).copied(),
+                _ => None,
+            });
         let published = published.collect();
         drop(guard);
         self.openings.keep(published)?;
@@ -147,7 +150,7 @@ impl<'a> PortKeeper<'a> {
             return Ok(());
         }
         // Timestamps have the resolution of a timer tick.
-        let is_final = !changed_at
+        let is_settled = !changed_at
             .elapsed()
             .is_ok_and(|age| age < 2 * EARLY_INTERVAL);
         // In this order, since a switchover is removed after its result is written.
@@ -156,11 +159,13 @@ impl<'a> PortKeeper<'a> {
         let left = absent.find(|(left, _)| WorkloadId::from(left) == outlet.record.workload);
         let is_absent = left.is_some();
         let described = left.and_then(|(left, _)| left.surroundings);
-        let described = described.into_iter().flat_map(|own| own.ports);
+        let described = described
+            .into_iter()
+            .flat_map(|surroundings| surroundings.ports);
         let translated = described.filter(|port| port.protocol == "tcp" && port.target.is_some());
         self.translated = translated.map(|port| port.address).collect();
         self.may_bind = is_absent && !outlet.awaited.iter().any(|key| unsettled.contains(key));
-        self.records_read = is_final.then_some(changed_at);
+        self.records_read = is_settled.then_some(changed_at);
         match is_absent || unsettled.contains(&(outlet.record.id, Role::Source)) {
             true => Ok(()),
             false => outlet.give_up_ports(),

@@ -294,8 +294,8 @@ impl Agents {
         let [old, new] = self.tables.each_ref().map(|table| &table.forwardings);
         let session = lock(&old.outlets()[0]).record.session.clone();
         [
-            session.and_then(|own| own.forwarder),
-            new.inlets().pop().map(|own| own.forwarder),
+            session.and_then(|session| session.forwarder),
+            new.inlets().pop().map(|inlet| inlet.forwarder),
         ]
     }
 
@@ -364,7 +364,7 @@ fn await_exit(processes: &[Process]) {
     until(|| {
         processes
             .iter()
-            .all(|one| matches!(one.has_ended(), Ok(true)))
+            .all(|process| matches!(process.has_ended(), Ok(true)))
             .then_some(())
     });
 }

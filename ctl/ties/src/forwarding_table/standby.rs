@@ -27,8 +27,8 @@ pub struct Standby {
 impl Standby {
     /// Returns one that no outage has broken meanwhile.
     pub(crate) fn take_connection(&mut self) -> Option<Box<dyn Connection>> {
-        self.connections.retain(|own| {
-            let mut entry = [poll::entry(own.socket(), libc::POLLRDHUP)];
+        self.connections.retain(|connection| {
+            let mut entry = [poll::entry(connection.socket(), libc::POLLRDHUP)];
             job::poll(&mut entry, Some(Duration::ZERO)).is_ok() && entry[0].revents == 0
         });
         self.connections.pop()
@@ -51,7 +51,9 @@ impl Standbys {
 
     pub(crate) fn count(&self) -> usize {
         let all = lock(&self.0);
-        all.values().filter(|own| own.strong_count() != 0).count()
+        all.values()
+            .filter(|standby| standby.strong_count() != 0)
+            .count()
     }
 
     pub(crate) fn insert(&self, id: MigrationId, standby: &StandbyGuard) {
