@@ -4,12 +4,15 @@
 mod common;
 
 use common::*;
+use pmig_agent::config::ConfigFile;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::memory;
 use pmig_net::transport::Connection;
 use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use pmig_proto::FrameError;
 use pmig_proto::Hello;
@@ -61,6 +64,36 @@ fn is_refused(host: &Host, mut connection: Box<dyn Connection>) {
     let mut next = call(host);
     write_body(next.as_mut(), &hello(Purpose::Inspect)).expect("written");
     read_body::<Welcome>(next.as_mut()).expect("the agent still answers");
+}
+
+#[test]
+fn a_peer_that_is_restricted_to_users_is_not_welcomed_as_root() {
+    use Purpose::*;
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "[peers.\"*\"]\nusers = [\"alice\"]\n").expect("written");
+    let mut options = common::options();
+    options.config = ConfigFile::new(file.path());
+    let (network, unrestricted, _) = two_hosts(&[], &[]);
+    let restricting = Host::with_options(&network, "c", &[], options);
+    let greet = |host: &Host, purpose| {
+        let mut connection = call(host);
+        write_body(connection.as_mut(), &hello(purpose)).expect("written");
+        let welcome = read_body::<Welcome>(connection.as_mut());
+        welcome.map(drop).map_err(|error| Failure::from(error).code)
+    };
+    for purpose in [
+        Migration, Recall, Ownership, Custody, Forwarding, Logs, WayBack, Changes, Mail,
+    ] {
+        assert_eq!(greet(&unrestricted, purpose), Ok(()), "{purpose:?}");
+        assert_eq!(
+            greet(&restricting, purpose),
+            Err(FailureCode::Forbidden),
+            "{purpose:?}"
+        );
+    }
+    for purpose in [Inspect, Status, Processes, CallBack] {
+        assert_eq!(greet(&restricting, purpose), Ok(()), "{purpose:?}");
+    }
 }
 
 #[test]

@@ -155,14 +155,16 @@ fn no_two_modules_of_a_directory_of_the_agent_import_each_other() {
         let common = segments.take_while(|(from, to)| from == to).count();
         [&import.from, &import.to].map(|module| ancestor(module, common + 1).to_owned())
     };
-    let imports = &CRATES["ctl/agent"].imports;
-    let edges = BTreeSet::from_iter(imports.iter().map(siblings));
-    let found = listed(imports, |import| {
-        let [from, to] = siblings(import);
-        let are_siblings = from.matches("::").count() == to.matches("::").count();
-        are_siblings && edges.contains(&[to, from])
-    });
-    assert!(found.is_empty(), "{found}");
+    for name in ["ctl/ties", "ctl/agent", "ctl/drain"] {
+        let imports = &CRATES[name].imports;
+        let edges = BTreeSet::from_iter(imports.iter().map(siblings));
+        let found = listed(imports, |import| {
+            let [from, to] = siblings(import);
+            let are_siblings = from.matches("::").count() == to.matches("::").count();
+            are_siblings && edges.contains(&[to, from])
+        });
+        assert!(found.is_empty(), "{name}:\n{found}");
+    }
 }
 
 #[test]
