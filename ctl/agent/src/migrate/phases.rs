@@ -21,7 +21,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 /// Receives the progress events of a migration.
-pub type Observer<'a> = &'a (dyn Fn(Progress) + Send + Sync);
+pub(crate) type Observer<'a> = &'a (dyn Fn(Progress) + Send + Sync);
 
 /// Runs the phases of one role of one migration.
 pub(crate) struct Phases<'a> {

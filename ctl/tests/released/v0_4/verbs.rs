@@ -11,6 +11,7 @@ use pmig_agent::api::migrate::Migrated;
 use pmig_agent::api::RecallReport;
 use pmig_agent::api::*;
 use pmig_proto::HomeMode;
+use pmig_proto::RelayFailure;
 
 /// Compares the output of `command` with the file of its verb, and its requests with those of `exchanges`.
 fn check<const N: usize>(command: &str, exchanges: [(Request, Reply); N], variable: &[&str]) {
