@@ -36,6 +36,12 @@ struct Arguments {
     /// Only those that have not passed for longest, for about this time
     #[arg(long, value_name = "MINUTES")]
     stale: Option<u32>,
+    /// Only those that have not passed at this commit or a later one, the shortest first
+    #[arg(long, value_name = "COMMIT")]
+    since: Option<String>,
+    /// Write passes to last-passed.tsv even if the selection is just the merge tier
+    #[arg(long)]
+    record: bool,
     /// Print the names and end
     #[arg(long)]
     list: bool,
@@ -57,6 +63,12 @@ struct Arguments {
 }
 
 impl Arguments {
+    /// The merge tier alone leaves the checkout clean.
+    fn records_passes(&self) -> bool {
+        let is_filtered = !self.filter.is_empty() || self.stale.is_some() || self.since.is_some();
+        self.record || is_filtered || self.tiers != [Tier::Merge]
+    }
+
     fn wants(&self, case: &Case) -> bool {
         let name = case.name();
         let is_in_tier = self.tiers.contains(&case.tier());
@@ -93,8 +105,13 @@ fn main() -> Result<ExitCode> {
     let limit = arguments
         .stale
         .map(|minutes| Duration::from_secs(60) * minutes);
+    if let Some(commit) = &arguments.since {
+        selected = table.not_passed_since(selected, commit)?;
+    } else if limit.is_some() {
+        selected = table.stalest_first(selected)?;
+    }
     if let Some(limit) = limit {
-        selected = table.stalest(selected, limit, jobs)?;
+        selected = table.fitting(selected, limit, jobs)?;
     }
     if arguments.list {
         selected.iter().for_each(|case| println!("{}", case.name()));
@@ -114,7 +131,7 @@ fn main() -> Result<ExitCode> {
     let options = pool::Options {
         jobs,
         limit,
-        table,
+        table: arguments.records_passes().then_some(table),
         fail_fast: arguments.fail_fast,
         may_skip: std::env::var_os("PMIG_GUEST_KERNEL").is_some(),
         summary: arguments.summary_file.clone(),
@@ -125,4 +142,25 @@ fn main() -> Result<ExitCode> {
     } else {
         ExitCode::FAILURE
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_runs_that_choose_cases_record_passes() {
+        let records = |line: &str| Arguments::parse_from(line.split(' ')).records_passes();
+        assert!(!records("qemu-tests"));
+        assert!(!records("qemu-tests --jobs 2 --tiers merge"));
+        for options in [
+            "tcp",
+            "--stale 5",
+            "--since HEAD",
+            "--tiers merge,full",
+            "--record",
+        ] {
+            assert!(records(&format!("qemu-tests {options}")), "{options}");
+        }
+    }
 }

@@ -49,8 +49,8 @@ pub struct Options {
     pub may_skip: bool,
     /// After this time no test begins.
     pub limit: Option<Duration>,
-    /// Gets a row for each test that passes.
-    pub table: LastPassed,
+    /// Gets a row for each test that passes, if this run records them.
+    pub table: Option<LastPassed>,
 }
 
 /// How long it may take to make a cluster ready for the next test.
@@ -167,9 +167,9 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
 
 /// Records a pass, and fails a test that may not be skipped.
 fn conclude(mut report: Report, case: &Case, options: &Options) -> Report {
-    match &report.outcome {
-        Outcome::Passed => report.outcome = options.table.record(case, report.time).into(),
-        Outcome::Skipped(reason) if case.tier != Tier::Thorough && !options.may_skip => {
+    match (&report.outcome, &options.table) {
+        (Outcome::Passed, Some(table)) => report.outcome = table.record(case, report.time).into(),
+        (Outcome::Skipped(reason), _) if case.tier != Tier::Thorough && !options.may_skip => {
             report.outcome = Outcome::Failed(format!("it did not run: {reason}"));
         }
         _ => {}
@@ -184,7 +184,8 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// Takes the next test for a worker: one that fits its cluster, else one of a shape that it has to boot.
 ///
 /// Booting costs more than most tests. So a worker keeps to a shape until none of its tests is left, and shapes of
-/// few tests go first: the usual shape has many short ones, which all workers share in the end.
+/// few tests go first: the usual shape has many short ones, which all workers share in the end. Among equals the
+/// order of the queue decides.
 fn next(queue: &mut VecDeque<Case>, cluster: Option<&Cluster>, busy: &[Shape]) -> Option<Case> {
     let has_agents = cluster.is_some_and(tidy::has_idle_agents);
     let rank = |case: &Case| {

@@ -205,7 +205,7 @@ guest_tests() {
 	rm -f "$summary"
 	cd "$PMIG_REPO"
 	run_stage "$name" "$PMIG_REPO/target/pmig/qemu-tests" --summary-file "$summary" "$@" || true
-	if [ ! -s "$summary" ]; then
+	if [ ! -e "$summary" ]; then
 		fail "$name" "the harness has not come to an end"
 		return
 	fi
