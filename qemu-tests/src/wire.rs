@@ -245,12 +245,13 @@ mod tests {
 
     #[test]
     fn what_nobody_can_want_is_noticed() {
-        for bad in [
-            segment(SERVER, RST, 100, 0, 0),
-            segment(SERVER, ACK, 100, 0, 1),
-            segment(CLIENT, ACK, 0, 21, 100),
+        for (bad, cause) in [
+            (segment(SERVER, RST, 100, 0, 0), "is reset"),
+            (segment(SERVER, ACK, 100, 0, 1), "was never sent"),
+            (segment(CLIENT, ACK, 0, 21, 100), "than there is room for"),
         ] {
-            assert!(open().take(&bad).is_err(), "{bad:?}");
+            let error = open().take(&bad).expect_err("refused");
+            assert!(error.to_string().contains(cause), "{error}");
         }
     }
 

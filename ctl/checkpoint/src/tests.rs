@@ -127,9 +127,21 @@ fn every_truncation_and_every_flipped_bit_is_refused() {
     for bit in 0..bytes.len() * 8 {
         let mut other = bytes.clone();
         other[bit / 8] ^= 1 << (bit % 8);
-        assert!(open(&[other]).is_err(), "{bit}");
+        assert!(
+            matches!(
+                open(&[other]),
+                Err(ReadError::Magic
+                    | ReadError::Version(_)
+                    | ReadError::Truncated
+                    | ReadError::Damaged(_))
+            ),
+            "{bit}"
+        );
     }
-    assert!(open(&[[&bytes[..], b"\n"].concat()]).is_err());
+    assert!(matches!(
+        open(&[[&bytes[..], b"\n"].concat()]),
+        Err(ReadError::Damaged(_) | ReadError::Truncated)
+    ));
 }
 
 /// Returns a file with an index, and its memory, which does not compress. Its last frame replaces the first page.
@@ -280,6 +292,9 @@ fn the_index_of_release_0_4_0_is_read() -> Result<(), ReadError> {
     // Only a reader that uses the index gets past this.
     file.write_all_at(b"damage", index::MIN_DATA / 2)?;
     let damaged = Checkpoint::open_lazily(vec![file])?;
-    assert!(damaged.for_each(|_, _, _| {}).is_err());
+    assert!(matches!(
+        damaged.for_each(|_, _, _| {}),
+        Err(ReadError::Damaged(_))
+    ));
     Ok(())
 }

@@ -167,8 +167,12 @@ mod tests {
         for path in [link.join("file"), root.join("far")] {
             assert_eq!(resolved(&path, true), Err(Some(libc::ELOOP)));
             assert!(is_foreign(&bytes(&path), true));
-            assert!(Parent::of(&bytes(&path)).is_err() || path == root.join("far"));
         }
+        let parent = Parent::of(&bytes(&link.join("file")));
+        assert_eq!(
+            parent.map(drop).map_err(|error| error.raw_os_error()),
+            Err(Some(libc::ELOOP))
+        );
         assert_eq!(resolved(&link, false), Ok(bytes(&link)));
     }
 }

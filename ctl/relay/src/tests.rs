@@ -291,7 +291,10 @@ fn a_homecoming_finds_each_byte_in_transit_once() {
     assert!(found == sent[..offset], "{} of {offset} bytes", found.len());
 
     deputy.backlog = Stream::default().backlog();
-    assert!(in_transit(&deputy, &proxy).is_err());
+    assert_eq!(
+        in_transit(&deputy, &proxy).map(drop),
+        Err("the deputy and the proxy are not in step")
+    );
 }
 
 #[test]

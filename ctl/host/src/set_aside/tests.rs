@@ -63,7 +63,8 @@ fn a_directory_outlives_its_parent_and_comes_back() -> io::Result<()> {
             shell(&format!(
                 "find disk/engine/volume -mindepth 1 -delete; mkdir {VOLUME}; touch {VOLUME}/new"
             ))?;
-            assert!(store.restore(&entry, &entry.origin).is_err());
+            let error = store.restore(&entry, &entry.origin).expect_err("refused");
+            assert_eq!(error.kind(), io::ErrorKind::DirectoryNotEmpty);
             shell(&format!("rm {VOLUME}/new"))?;
             store.restore(&entry, &entry.origin)?;
             assert_eq!(shell(&look)?, before);
@@ -77,14 +78,21 @@ fn a_directory_outlives_its_parent_and_comes_back() -> io::Result<()> {
 #[test]
 #[ignore = "needs root"]
 fn a_failure_leaves_the_directory_where_it_is() -> io::Result<()> {
-    for mounts in [
-        "mount -t tmpfs -o ro none state",
-        "touch state/set-aside",
-        "mount -t tmpfs -o size=8k none state; mount -t tmpfs none disk/engine/volume",
-        "mount -t tmpfs none disk; install -d -m 700 -o 7 disk/.pmig-set-aside",
+    for (mounts, cause) in [
+        ("mount -t tmpfs -o ro none state", "Read-only file system"),
+        ("touch state/set-aside", "File exists"),
+        (
+            "mount -t tmpfs -o size=8k none state; mount -t tmpfs none disk/engine/volume",
+            "of the free space",
+        ),
+        (
+            "mount -t tmpfs none disk; install -d -m 700 -o 7 disk/.pmig-set-aside",
+            "other users have access",
+        ),
     ] {
         with_volume(mounts, |store, volume| {
-            assert!(store.add(volume, "web", "test").is_err(), "{mounts}");
+            let error = store.add(volume, "web", "test").expect_err("refused");
+            assert!(error.to_string().contains(cause), "{error}");
             assert_eq!(shell(&format!("cat {VOLUME}/file"))?, "kept\n");
             assert_eq!(store.entries()?, []);
             Ok(())

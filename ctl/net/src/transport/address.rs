@@ -108,7 +108,10 @@ mod tests {
             assert!(peer.is_by_ssh() && peer.to_string() == text);
         }
         for text in ["@b", "a@", "a@b@c", "-oX@b", "a@-b", "a;id@b", "a@b:22"] {
-            assert!(PeerAddress::parse(text, 1).is_err(), "{text}");
+            assert_eq!(
+                PeerAddress::parse(text, 1),
+                Err(ParsePeerError(text.into()))
+            );
         }
     }
 
@@ -130,7 +133,10 @@ mod tests {
         for wrong in [
             "", ":1", "b:", "b:0", "b:x", "b:70000", "[::1", "[::1]x", "a b", "a/b",
         ] {
-            assert!(PeerAddress::parse(wrong, 7788).is_err(), "{wrong}");
+            assert_eq!(
+                PeerAddress::parse(wrong, 7788),
+                Err(ParsePeerError(wrong.into()))
+            );
         }
     }
 }

@@ -235,7 +235,9 @@ mod tests {
         let trust = Trust::new(directory.path());
         std::fs::write(trust.path(AUTHORITY_KEY), "key").expect("written");
         std::os::unix::fs::symlink(AUTHORITY, trust.path(AUTHORITY)).expect("a loop");
-        assert!(Authority::begin(&trust, "node1").is_err());
+        assert!(
+            matches!(Authority::begin(&trust, "node1"), Err(TrustError::File { source, .. }) if source.raw_os_error() == Some(libc::ELOOP))
+        );
         assert_eq!(
             std::fs::read(trust.path(AUTHORITY_KEY)).expect("read"),
             b"key"

@@ -160,7 +160,11 @@ mod tests {
         let over = Invitation::new(&trust, Duration::ZERO).expect("made");
         assert_eq!(Invitation::find(&trust, over.number).expect("read"), None);
         for invalid in ["", "12", &"g".repeat(40), &"é".repeat(20)] {
-            assert!(invalid.parse::<Invitation>().is_err());
+            let error = invalid
+                .parse::<Invitation>()
+                .map(drop)
+                .expect_err("refused");
+            assert!(error.contains("40 hexadecimal digits"), "{error}");
         }
     }
 }

@@ -238,6 +238,12 @@ mod tests {
         assert_eq!(members.expect("a list").len(), 9);
     }
 
+    #[track_caller]
+    fn assert_refused(result: Result<(), Failure>, cause: &str) {
+        let failure = result.expect_err("refused");
+        assert!(failure.message.contains(cause), "{failure}");
+    }
+
     #[test]
     fn who_is_invited_joins_and_nobody_else() {
         let [one, two] = [0; 2].map(|_| tempfile::tempdir().expect("a directory"));
@@ -246,21 +252,39 @@ mod tests {
         let invitation = Invitation::new(&one, Duration::from_secs(60)).expect("made");
         let ask = |wanted: &JoinRequest| one.admit(wanted, None);
         let stranger = "0".repeat(40).parse().expect("an invitation");
-        assert!(join(&two, &stranger, "two", ask).is_err());
-        assert!(join(&two, &invitation, "one", ask).is_err());
-        assert!(join(&two, &invitation, "t o", ask).is_err());
+        assert_refused(
+            join(&two, &stranger, "two", ask),
+            "the invitation is unknown",
+        );
+        assert_refused(
+            join(&two, &invitation, "one", ask),
+            "has a node one already",
+        );
+        assert_refused(
+            join(&two, &invitation, "t o", ask),
+            "a node's name has up to",
+        );
         let changed = |wanted: &JoinRequest| {
             let mut reply = one.admit(wanted, None)?;
             reply.authority.push(' ');
             Ok(reply)
         };
-        assert!(join(&two, &invitation, "other", changed).is_err());
+        assert_refused(
+            join(&two, &invitation, "other", changed),
+            "did not issue the invitation",
+        );
         assert!(!two.exists());
         join(&two, &invitation, "two", ask).expect("joined");
         assert_eq!(two.name().expect("a name"), "two");
         two.identity().expect("an identity");
-        assert!(join(&two, &invitation, "two", ask).is_err());
-        assert!(renew(&two, |wanted| one.admit(wanted, Some(&shown(&one)))).is_err());
+        assert_refused(
+            join(&two, &invitation, "two", ask),
+            "belongs to a cluster already",
+        );
+        assert_refused(
+            renew(&two, |wanted| one.admit(wanted, Some(&shown(&one)))),
+            "the invitation is unknown",
+        );
         renew(&two, |wanted| one.admit(wanted, Some(&shown(&two)))).expect("renewed");
         assert!(two
             .admit(

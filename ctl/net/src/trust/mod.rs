@@ -296,7 +296,10 @@ mod tests {
         assert!(matches!(one.identity(), Err(TrustError::Missing)));
         let authority = Authority::begin(&one, "one").expect("begun");
         one.identity().expect("an identity");
-        assert!(Authority::begin(&one, "one").is_err());
+        assert!(matches!(
+            Authority::begin(&one, "one"),
+            Err(TrustError::Present(_))
+        ));
         for name in [AUTHORITY, NODE, NODE_KEY] {
             other
                 .write(name, &one.read(name).expect("read"))
@@ -309,14 +312,18 @@ mod tests {
                 .expect("read")
                 .is_some()
         };
-        assert!(authority.revoke("two").is_err() && is_open());
+        assert!(
+            matches!(authority.revoke("two"), Err(TrustError::NoSuchNode(name)) if name == "two")
+        );
+        assert!(is_open());
         authority.revoke("one").expect("revoked");
         assert!(!is_open());
         let list = one.revoked().expect("a list");
         assert!(!list.is_empty());
         let mut broken = list.clone();
         *broken.last_mut().expect("bytes") ^= 1;
-        assert!(other.learn(&broken).is_err());
+        let error = other.learn(&broken).expect_err("refused");
+        assert!(error.to_string().contains("signature"), "{error}");
         other.learn(&list).expect("learned");
         assert_eq!(other.revoked().expect("a list"), list);
         other.identity().expect("an identity");
@@ -324,6 +331,7 @@ mod tests {
         let stranger = tempfile::tempdir().expect("a directory");
         let stranger = Trust::new(stranger.path());
         Authority::begin(&stranger, "three").expect("begun");
-        assert!(stranger.learn(&list).is_err());
+        let error = stranger.learn(&list).expect_err("refused");
+        assert!(error.to_string().contains("signature"), "{error}");
     }
 }

@@ -125,7 +125,13 @@ mod tests {
             Data::system("", volumes.path().join(path), 2).directories[0].open(Some(uid))
         };
         assert!(open("data/_data", 7)?.is_some());
-        assert!(open("data/_data", 8).is_err() && open("link/_data", 7).is_err());
+        let error = open("data/_data", 8).map(drop).expect_err("refused");
+        assert!(
+            error.to_string().contains("not in the storage of its user"),
+            "{error}"
+        );
+        let error = open("link/_data", 7).map(drop).expect_err("refused");
+        assert_eq!(error.raw_os_error(), Some(libc::ELOOP));
         Ok(())
     }
 }

@@ -433,7 +433,9 @@ mod tests {
         rename("", ".1")?;
         fs::write(&cursor.path, line("3", "stdout"))?;
         assert_eq!(cursor.rest()?, [(2, b"2\n".into()), (1, b"3\n".into())]);
-        assert!(write(&own, root.path(), &vec![("/../x".into(), Vec::new())]).is_err());
+        let error =
+            write(&own, root.path(), &vec![("/../x".into(), Vec::new())]).expect_err("refused");
+        assert_eq!(error.kind(), io::ErrorKind::InvalidFilename);
         Ok(())
     }
 
@@ -457,7 +459,8 @@ mod tests {
         assert!(Command::new("gzip").args(rotated).status()?.success());
         assert_eq!(cursor.rest()?, expected);
         first.set_len(0)?;
-        assert!(cursor.rest().is_err());
+        let error = cursor.rest().map(drop).expect_err("refused");
+        assert!(error.to_string().contains("was truncated"), "{error}");
         Ok(())
     }
 

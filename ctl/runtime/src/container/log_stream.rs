@@ -146,7 +146,10 @@ mod tests {
             files("whole\n")
         );
         assert_eq!(fs::read(log::new_path(&new, root, "")?)?, b"whole\n");
-        assert!(StagedLog::receive(directory.clone(), &listing, &mut || sender.read()).is_err());
+        let error = StagedLog::receive(directory.clone(), &listing, &mut || sender.read())
+            .map(drop)
+            .expect_err("refused");
+        assert!(error.to_string().contains("the announced size"), "{error}");
         assert!(!directory.exists());
         Ok(())
     }

@@ -187,7 +187,8 @@ mod tests {
             network("198.51.100.0/24"),
             network("127.9.0.0/16"),
         );
-        assert!(provide(&engine, &taken, |_| Ok(())).is_err());
+        let error = provide(&engine, &taken, |_| Ok(())).expect_err("refused");
+        assert!(error.to_string().contains("overlaps 127.0.0.1"), "{error}");
         let refusal = obstacle(&engine, &[free.clone(), taken])?.expect("a refusal");
         assert_eq!(refusal.obstacle.code, "subnet-taken");
         assert_eq!(

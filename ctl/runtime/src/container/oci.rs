@@ -136,9 +136,19 @@ mod tests {
                 root.path().join(file).join(file),
                 r#"{"external_descriptors": "["}"#,
             )?;
-            assert!(State::find(Some(root.path()), file)?.pipes().is_err());
+            let error = State::find(Some(root.path()), file)?
+                .pipes()
+                .map(drop)
+                .expect_err("refused");
+            assert!(
+                error.to_string().contains("external_descriptors"),
+                "{error}"
+            );
         }
-        assert!(State::find(Some(root.path()), "missing").is_err());
+        let error = State::find(Some(root.path()), "missing")
+            .map(drop)
+            .expect_err("refused");
+        assert!(error.to_string().contains("no OCI runtime"), "{error}");
         Ok(())
     }
 }

@@ -132,11 +132,16 @@ mod tests {
         fs::create_dir_all(volume.join("of-image"))?;
         let inode = fs::metadata(&replica)?.ino();
         let staged = [(volumes::role("db"), replica)];
-        assert!(announce(top.path(), &staged, |_| None).is_err());
+        let error = announce(top.path(), &staged, |_| None).expect_err("refused");
+        assert!(error.to_string().contains("has no volume db"), "{error}");
         announce(top.path(), &staged, |name| {
             Some(volumes::directory(top.path(), name))
         })?;
-        assert!(require_placed(&staged).is_err());
+        let error = require_placed(&staged).expect_err("refused");
+        assert!(
+            error.to_string().contains("without its volume db"),
+            "{error}"
+        );
         for _ in 0..2 {
             place(top.path())?;
             assert_eq!(fs::metadata(&volume)?.ino(), inode);

@@ -123,7 +123,8 @@ mod tests {
     fn a_role_cannot_lead_out_of_the_volumes() {
         assert_eq!(name_in(&role("db")).ok(), Some("db"));
         for name in ["", ".", "..", "a/b", "/a", "a/"] {
-            assert!(name_in(&role(name)).is_err(), "{name}");
+            let error = name_in(&role(name)).map(drop).expect_err("refused");
+            assert!(error.to_string().contains("names no volume"), "{error}");
         }
     }
 

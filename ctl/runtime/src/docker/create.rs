@@ -428,7 +428,10 @@ mod tests {
         );
         assert_eq!(new["AttachStdout"], false);
         assert!(!new.to_string().contains("02:42"));
-        assert!(request(&json!({ "Config": 1 }), "", false).is_err());
+        let error = request(&json!({ "Config": 1 }), "", false)
+            .map(drop)
+            .expect_err("refused");
+        assert!(error.to_string().contains("is damaged"), "{error}");
         Ok(())
     }
 

@@ -182,7 +182,13 @@ mod tests {
         ];
         let expected = expected.map(|(name, data)| (name.to_owned(), data.to_owned()));
         assert_eq!(edited(&members).expect("an archive"), expected);
-        assert!(edited(&[("spec.dump", "{}")]).is_err());
+        let error = edited(&[("spec.dump", "{}")])
+            .map(drop)
+            .expect_err("refused");
+        assert!(
+            error.to_string().contains(&format!("has no {CONFIG}")),
+            "{error}"
+        );
     }
 
     #[test]

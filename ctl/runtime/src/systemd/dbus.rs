@@ -334,7 +334,11 @@ mod tests {
         }
         drop(theirs);
         assert!(connection.await_reloading(1).expect("a signal"));
-        assert!(connection.await_reloading(1).is_err());
+        let error = connection
+            .await_reloading(1)
+            .map(drop)
+            .expect_err("refused");
+        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }
 
     #[test]

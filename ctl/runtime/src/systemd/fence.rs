@@ -342,7 +342,13 @@ mod tests {
         let (_, marker) = text.trim().split_once("=!").expect("a condition");
         let is_closed = ["7", "8"].map(|uid| Path::new(&marker.replace("%U", uid)).exists());
         assert_eq!(is_closed, [true, false]);
-        assert!(Fence::new(&root, "user@7/../a.service").is_err());
+        let error = Fence::new(&root, "user@7/../a.service")
+            .map(drop)
+            .expect_err("refused");
+        assert!(
+            error.to_string().contains("not the name of a service"),
+            "{error}"
+        );
         Ok(())
     }
 

@@ -382,7 +382,13 @@ fn a_source_in_doubt_stays_fenced_with_its_data() -> io::Result<()> {
     let (host, migration) = (Host::new()?, random_id()?);
     host.park(migration)?;
     host.workloads.recover(migration, Role::Source)?;
-    assert!(host.workloads.forget(UNIT).is_err() && host.workloads.take_back(UNIT).is_err());
+    for result in [
+        host.workloads.forget(UNIT),
+        host.workloads.take_back(UNIT).map(drop),
+    ] {
+        let error = result.expect_err("refused");
+        assert!(error.to_string().contains("in doubt"), "{error}");
+    }
     assert_eq!(
         (files(&host.data)?.as_str(), host.fence()?),
         (OWN, Some(Fenced::Away))
@@ -537,7 +543,13 @@ fn data_that_cannot_be_placed_is_refused() -> io::Result<()> {
     user.wait()?;
     assert_eq!(codes?, ["data-in-use"]);
     assert_eq!(host.codes(item("db"))?, ["data-displaced"]);
-    assert!(Fence::new(&host.data, "../db.service").is_err());
+    let error = Fence::new(&host.data, "../db.service")
+        .map(drop)
+        .expect_err("refused");
+    assert!(
+        error.to_string().contains("not the name of a service"),
+        "{error}"
+    );
     Ok(())
 }
 

@@ -180,7 +180,11 @@ fn a_second_copy_is_a_conflict() -> io::Result<()> {
 fn a_copy_that_is_given_up_neither_expires_nor_is_overwritten() -> io::Result<()> {
     let mut host = Host::new()?;
     host.arrive()?;
-    assert!(host.workloads.give_up(UNIT).is_err());
+    let error = host.workloads.give_up(UNIT).map(drop).expect_err("refused");
+    assert!(
+        error.to_string().contains("no other host is known"),
+        "{error}"
+    );
     let asker = Rival {
         host: "a".into(),
         address: "a:1".into(),
