@@ -132,6 +132,7 @@ fn every_truncation_and_every_flipped_bit_is_refused() {
                 open(&[other]),
                 Err(ReadError::Magic
                     | ReadError::Version(_)
+                    | ReadError::Parent
                     | ReadError::Truncated
                     | ReadError::Damaged(_))
             ),
