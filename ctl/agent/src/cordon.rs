@@ -9,6 +9,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::stored;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -45,10 +46,7 @@ impl Cordon {
 
     /// Lifts the cordon. Returns whether it was set.
     pub fn lift(&self) -> io::Result<bool> {
-        match fs::remove_file(&self.0) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            removed => removed.map(|()| true),
-        }
+        stored::remove(&self.0)
     }
 }
 

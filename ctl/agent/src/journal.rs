@@ -23,6 +23,8 @@ use pmig_core::commit::State;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
 use pmig_sys::sync::lock;
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
@@ -37,10 +39,8 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -173,17 +173,9 @@ impl Journal {
             path: path.clone(),
             source,
         };
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)
-            .map_err(at)?;
-        let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(at(error)),
-        };
-        let (id, entries) = read(&path, &bytes)?;
+        stored::create_private_directory(dir).map_err(at)?;
+        let bytes = fs::read(&path).unless_gone().map_err(at)?;
+        let (id, entries) = read(&path, &bytes.unwrap_or_default())?;
         let id = match id {
             Some(id) => id,
             None => JournalId(getrandom::u64()?),

@@ -10,11 +10,10 @@ use pmig_host::stored_process::Process;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::Schema;
 use pmig_relay::program;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
@@ -28,7 +27,6 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
-const SCHEMA: Schema = Schema(1);
 const FILE_NAME: &str = "residents.json";
 
 /// As many as `--max-migrations` allows.
@@ -102,6 +100,10 @@ pub(crate) struct Resident {
     pub(crate) info: JobInfo,
 }
 
+impl Stored for Resident {
+    const MODE: u32 = 0o666;
+}
+
 impl Resident {
     pub(crate) fn residence(&self) -> Duration {
         UNIX_EPOCH
@@ -141,7 +143,7 @@ impl Residents {
         });
         let bytes = bytes.filter(|bytes| !bytes.is_empty());
         let all = bytes
-            .map_or(Ok(Vec::new()), |bytes| SCHEMA.parse_all(&bytes))
+            .map_or(Ok(Vec::new()), |bytes| Vec::from_json(&bytes))
             .unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot read {FILE_NAME}: earlier arrivals are not listed");
                 path.take_if(|_| matches!(error, pmig_proto::SchemaError::Newer { .. }));
@@ -251,16 +253,12 @@ impl Residents {
             since: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
             info,
         });
-        if let Some(Err(error)) = self.path.as_ref().map(|path| write(path, &state.all)) {
+        // The processes do not outlive a crash of the host, so nothing is synced.
+        let store = |path| state.all.store(path, Durability::Volatile);
+        if let Some(Err(error)) = self.path.as_deref().map(store) {
             tracing::warn!(%error, "cannot write {FILE_NAME}");
         }
     }
-}
-
-/// The processes do not outlive a crash of the host, so nothing is synced.
-fn write(path: &Path, all: &[Resident]) -> io::Result<()> {
-    let bytes = serde_json::to_vec(&SCHEMA.tag_all(all))?;
-    atomic_file::replace(path, &bytes, 0o666, Durability::Volatile).map(drop)
 }
 
 #[cfg(test)]
@@ -270,15 +268,12 @@ mod tests {
     #[test]
     fn version_1_opens_whole() {
         let golden = include_str!("../tests/residents-1.json").trim_end();
-        let all: Vec<Resident> = SCHEMA.parse_all(golden.as_bytes()).expect("it parses");
+        let all: Vec<Resident> = Vec::from_json(golden.as_bytes()).expect("it parses");
         assert_eq!(
             (all[0].process.pid, all[0].info.home.as_str()),
             (4711, "node1")
         );
-        assert_eq!(
-            serde_json::to_string(&SCHEMA.tag_all(&all)).expect("JSON"),
-            golden
-        );
+        assert_eq!(all.to_json().expect("JSON"), golden);
     }
 
     #[test]
@@ -294,7 +289,7 @@ mod tests {
     fn those_of_release_0_3_0_are_read_whole() {
         let all = Residents::load(Some(&crate::golden::path("state")));
         let all = all.lock().all.clone();
-        crate::golden::assert_covers("state/residents.json", &SCHEMA.tag_all(&all));
+        crate::golden::assert_covers("state/residents.json", &pmig_proto::Schema(1).tag_all(&all));
         assert_eq!((all[0].info.home.as_str(), all[0].info.moves), ("node1", 1));
     }
 }

@@ -8,20 +8,16 @@ use pmig_host::view;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
 use pmig_proto::MigrationId;
-use pmig_proto::Schema;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
-use pmig_sys::gone::UnlessGone;
-use serde::de::DeserializeOwned;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
-use std::fs;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::path::PathBuf;
 
-const SCHEMA: Schema = Schema(1);
 const WORKLOAD_FLAGS: &str = "workloads.flags";
 
 /// The flags of a drain that apply to its recall.
@@ -55,6 +51,9 @@ pub struct Departure {
     pub name: String,
 }
 
+impl Stored for Flags {}
+impl Stored for Departure {}
+
 /// The stored departures.
 #[derive(Clone, Debug)]
 pub struct Tickets(PathBuf);
@@ -71,19 +70,14 @@ impl Tickets {
 
     /// Returns all of them, by PID.
     pub fn all(&self) -> io::Result<Vec<Departure>> {
-        let mut all: Vec<Departure> = Vec::new();
-        for file in fs::read_dir(&self.0).unless_gone()?.into_iter().flatten() {
-            let path = file?.path();
-            if path.extension() == Some("json".as_ref()) {
-                all.extend(read(&path)?);
-            }
-        }
+        let all = Departure::load_all(&self.0, "json").into_iter();
+        let mut all = all.collect::<io::Result<Vec<_>>>()?;
         all.sort_by_key(|departure| departure.ticket.pid);
         Ok(all)
     }
 
     pub(crate) fn get(&self, id: MigrationId) -> io::Result<Option<Departure>> {
-        read(&self.path(id))
+        Departure::load(&self.path(id))
     }
 
     pub(crate) fn save(&self, departure: &Departure) -> io::Result<()> {
@@ -91,37 +85,27 @@ impl Tickets {
     }
 
     pub(crate) fn remove(&self, id: MigrationId) -> io::Result<()> {
-        fs::remove_file(self.path(id)).unless_gone().map(drop)
+        stored::remove(&self.path(id)).map(drop)
     }
 
     pub(crate) fn workload_flags(&self) -> io::Result<Flags> {
-        Ok(read(&self.0.join(WORKLOAD_FLAGS))?.unwrap_or_default())
+        Ok(Flags::load(&self.0.join(WORKLOAD_FLAGS))?.unwrap_or_default())
     }
 
     pub(crate) fn save_workload_flags(&self, flags: &Flags) -> io::Result<()> {
         self.write(&self.0.join(WORKLOAD_FLAGS), flags)
     }
 
-    fn write(&self, path: &Path, record: &impl Serialize) -> io::Result<()> {
-        if !self.0.try_exists()? {
-            fs::create_dir_all(&self.0)?;
-            atomic_file::sync_directory(&self.0)?;
-        }
-        let bytes = serde_json::to_vec(&SCHEMA.tag(record))?;
-        atomic_file::replace(path, &bytes, 0o600, Durability::Full).map(drop)
+    fn write(&self, path: &Path, record: &impl Stored) -> io::Result<()> {
+        stored::create_durable_directory(&self.0)?;
+        record.store(path, Durability::Full)
     }
-}
-
-fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let bytes = fs::read(path).unless_gone()?;
-    bytes
-        .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
-        .transpose()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     const DEPARTURE: &str = r#"{"schema":1,"address":{"host":"b","port":7788},
         "ticket":{"id":"0102030405060708090a0b0c0d0e0f10","node":"a","pid":7,

@@ -36,9 +36,16 @@ pub(crate) fn sharers(
     };
     let vanishes = item.treatment != Treatment::Copied;
     for (pid, view) in &processes.containers {
-        let mut mounts = view.0.iter().filter(|mount| vanishes || mount.is_writable);
+        let mut mounts = view
+            .0
+            .iter()
+            .filter(|mount| vanishes || mount.is_writable());
         if claim.sign != Sign::Read
-            && mounts.any(|mount| view.translate(&mount.point, &host.mounts).iter().any(meets))
+            && mounts.any(|mount| {
+                view.translate(mount.point(), &host.mounts)
+                    .iter()
+                    .any(meets)
+            })
         {
             found.push((
                 *pid,

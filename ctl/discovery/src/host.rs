@@ -137,7 +137,7 @@ impl Host {
             .mounts
             .0
             .iter()
-            .find(|mount| mount.point.as_os_str() == path.as_os_str())
+            .find(|mount| mount.point().as_os_str() == path.as_os_str())
         {
             Some(mount) if NETWORK.contains(&mount.kind.as_str()) => Ok(true),
             Some(mount) if PSEUDO.contains(&mount.kind.as_str()) => Ok(true),

@@ -1,55 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Translates paths between mount namespaces.
 
-use pmig_host::paths::path_of;
 use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mount {
-    pub(crate) device: String,
-    pub(crate) root: PathBuf,
-    pub(crate) point: PathBuf,
-    pub(crate) kind: String,
-    pub(crate) is_writable: bool,
-}
-
 /// The visible mounts of a namespace.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mounts(pub(crate) Vec<Mount>);
-
-fn rebase(path: &Path, from: &Path, to: &Path) -> Option<PathBuf> {
-    Some(
-        to.components()
-            .chain(path.strip_prefix(from).ok()?.components())
-            .collect(),
-    )
-}
+pub(crate) struct Mounts(pub(crate) Vec<MountInfo>);
 
 impl Mounts {
     pub(crate) fn of(task: &str) -> io::Result<Self> {
-        let mounts = mountinfo::of(task)?.into_iter().map(|mount| Mount {
-            root: path_of(&mount.root).into(),
-            point: path_of(&mount.point).into(),
-            is_writable: mount.options.iter().any(|option| option == "rw"),
-            device: mount.device,
-            kind: mount.kind,
-        });
-        Ok(Self(mounts.collect()))
+        mountinfo::of(task).map(Self)
     }
 
     /// Returns the mount that `path` is on.
-    pub(crate) fn holder(&self, path: &Path) -> Option<&Mount> {
-        let above = self.0.iter().filter(|mount| path.starts_with(&mount.point));
-        above.max_by_key(|mount| mount.point.as_os_str().len())
+    pub(crate) fn holder(&self, path: &Path) -> Option<&MountInfo> {
+        Some(mountinfo::locate(&self.0, path)?.0)
     }
 
     /// Returns the device of `path`, and its path within that file system.
     pub(crate) fn locate(&self, path: &Path) -> Option<(&str, PathBuf)> {
-        let mount = self.holder(path)?;
-        Some((&mount.device, rebase(path, &mount.point, &mount.root)?))
+        mountinfo::locate(&self.0, path).map(|(mount, inner)| (mount.device.as_str(), inner))
     }
 
     /// Returns the paths at which `other` shows this namespace's `path`.
@@ -57,9 +31,10 @@ impl Mounts {
         let Some((device, inner)) = self.locate(path) else {
             return Vec::new();
         };
-        let shown = |mount: &Mount| {
-            rebase(&inner, &mount.root, &mount.point)
-                .filter(|path| other.holder(path) == Some(mount))
+        let shown = |mount: &MountInfo| {
+            let rest = inner.strip_prefix(mount.root()).ok()?.components();
+            let path = PathBuf::from_iter(mount.point().components().chain(rest));
+            (other.holder(&path) == Some(mount)).then_some(path)
         };
         other
             .0
@@ -74,9 +49,9 @@ impl Mounts {
         let mut paths = self.translate(path, other);
         if let Some((device, inner)) = self.locate(path) {
             for mount in other.0.iter().filter(|mount| mount.device == device) {
-                let part = mount.root.strip_prefix(&inner);
+                let part = mount.root().strip_prefix(&inner);
                 if part.is_ok_and(|part| !excluded.iter().any(|left| part.starts_with(left))) {
-                    paths.push(mount.point.clone());
+                    paths.push(mount.point().into());
                 }
             }
         }

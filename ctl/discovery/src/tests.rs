@@ -6,7 +6,6 @@ use crate::discovered::Overrides;
 use crate::dpkg::Status;
 use crate::host::Host;
 use crate::mentions::paths_in;
-use crate::mounts::Mount;
 use crate::mounts::Mounts;
 use crate::processes::Process;
 use crate::processes::Processes;
@@ -15,6 +14,7 @@ use pmig_host::paths::path_of;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager::Properties;
+use pmig_sys::procfs::mountinfo::MountInfo;
 use std::collections::HashMap;
 use std::fs;
 use std::io;
@@ -34,19 +34,20 @@ const PASSWD: &str =
 
 pub(crate) struct Fixture {
     root: TempDir,
-    mounts: Vec<Mount>,
+    mounts: Vec<MountInfo>,
     running: Vec<Process>,
     units: HashMap<String, Properties>,
     overrides: Overrides,
 }
 
-fn mount(device: &str, root: &str, point: &str, kind: &str) -> Mount {
-    Mount {
+fn mount(device: &str, root: &str, point: &str, kind: &str) -> MountInfo {
+    MountInfo {
         device: device.into(),
         root: root.into(),
         point: point.into(),
         kind: kind.into(),
-        is_writable: true,
+        options: vec!["rw".into()],
+        ..MountInfo::default()
     }
 }
 

@@ -71,11 +71,11 @@ pub(crate) fn walk(
                 || inode.mode() & 0o002 != 0
                 || (inode.mode() & 0o020 != 0 && gids.contains(&inode.gid())))
     };
-    let points: Vec<&PathBuf> = host
+    let points: Vec<&Path> = host
         .mounts
         .0
         .iter()
-        .map(|mount| &mount.point)
+        .map(|mount| mount.point())
         .filter(|point| point.starts_with(root))
         .collect();
     let mut tree = Tree {
@@ -105,7 +105,7 @@ pub(crate) fn walk(
             }
             if name.as_encoded_bytes().starts_with(b".pmig-") {
                 tree.reserved.push(path);
-            } else if points.contains(&&path) {
+            } else if points.contains(&path.as_path()) {
                 tree.boundaries.push(path);
             } else if let Some(inode) = existing(entry.metadata(), &path)? {
                 if inode.is_dir() && inode.dev() != top.dev() {

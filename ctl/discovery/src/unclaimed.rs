@@ -138,7 +138,7 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
             let is_writable = host
                 .mounts
                 .holder(&path)
-                .is_none_or(|mount| mount.is_writable);
+                .is_none_or(|mount| mount.is_writable());
             found.extend(is_writable.then_some((path, inode.is_dir())));
         } else {
             pending.extend(permitted(host.children(&path))?.unwrap_or_default());

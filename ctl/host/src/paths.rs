@@ -5,6 +5,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+pub use pmig_sys::procfs::mountinfo::is_below;
+
 /// Converts a path of an image to a [`Path`].
 pub fn path_of(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
@@ -45,12 +47,4 @@ pub fn ancestor_directories(path: &[u8]) -> Vec<&[u8]> {
     }
     ways.reverse();
     ways
-}
-
-/// Returns whether `path` is `directory` or lies below it.
-pub fn is_below(path: &[u8], directory: &[u8]) -> bool {
-    match path.strip_prefix(directory) {
-        Some(rest) => directory == b"/" || rest.is_empty() || rest.starts_with(b"/"),
-        None => false,
-    }
 }

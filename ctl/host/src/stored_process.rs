@@ -2,11 +2,10 @@
 //! Identifies a process in stored records by PID, start time and boot ID, which is safe against PID reuse.
 
 use pmig_sys::gone;
-use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::system::boot_id;
 use serde::Deserialize;
 use serde::Serialize;
-use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 
@@ -17,11 +16,6 @@ pub struct Process {
     pub pid: u32,
     start_time: u64,
     boot_id: String,
-}
-
-fn boot_id() -> io::Result<String> {
-    let id = fs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
-    Ok(id.trim().to_owned())
 }
 
 impl Process {

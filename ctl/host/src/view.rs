@@ -55,14 +55,9 @@ pub fn has_own_mount_namespace(tid: u32) -> bool {
 
 /// Returns the inode of a thread's time namespace, unless it is the host's. Migrated processes and their descendants
 /// have their own.
-pub fn try_own_time_namespace(tid: u32) -> io::Result<Option<u64>> {
+pub fn own_time_namespace(tid: u32) -> io::Result<Option<u64>> {
     let host = namespace_of(SELF, "time")?;
     Ok(namespace_of(tid, "time")?.filter(|own| Some(*own) != host))
-}
-
-/// Returns the inode of a thread's time namespace, unless it is the host's or cannot be read.
-pub fn own_time_namespace(tid: u32) -> Option<u64> {
-    try_own_time_namespace(tid).ok()?
 }
 
 /// Returns the inode of a task's namespace of this type, or `None` if the task is gone or hidden.

@@ -19,6 +19,7 @@ use nix::sys::socket::SockType;
 use nix::sys::socket::UnixAddr;
 use nix::sys::stat;
 use nix::sys::stat::Mode;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::file;
 use pmig_sys::net::rights;
 use pmig_sys::procfs;
@@ -36,7 +37,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::SocketAddr;
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The mode that tells the pipe from one of the program that the process was before.
 const MODE: u32 = 0o1200;
@@ -104,9 +104,9 @@ pub(crate) fn ring(pid: u32, fd: i32) -> io::Result<OwnedFd> {
     options.write(true).custom_flags(libc::O_NONBLOCK);
     let mut pipe = options.open(procfs::path::own_fd(pipe.as_raw_fd()))?;
     pipe.write_all(&ring)?;
-    let deadline = Instant::now() + ANSWER_LIMIT;
-    while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-        if !poll::wait(&[listener.as_fd()], left)? {
+    let deadline = Deadline::after(ANSWER_LIMIT);
+    while !deadline.has_passed() {
+        if !poll::wait(&[listener.as_fd()], deadline.left())? {
             continue;
         }
         let (mut relay, _) = listener.accept()?;

@@ -11,6 +11,7 @@ use crate::view;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
+use pmig_sys::command;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
 use pmig_sys::file;
@@ -105,7 +106,7 @@ impl Spawned {
     /// Executes the program as `name`. It waits for its setup, and ends if this is dropped first.
     pub fn new(name: &std::ffi::CStr) -> io::Result<Self> {
         let (mailbox, theirs) = mailbox::pair()?;
-        let mut child = Command::new(procfs::path::own_fd(open()?.as_raw_fd()))
+        let child = Command::new(procfs::path::own_fd(open()?.as_raw_fd()))
             .arg0(std::ffi::OsStr::from_bytes(name.to_bytes()))
             .env_clear()
             .env(DEPUTY_VARIABLE, "0")
@@ -115,8 +116,7 @@ impl Spawned {
             .stdout(Stdio::null())
             .spawn()?;
         let pid = child.id();
-        let reaper = std::thread::Builder::new().name("reaper".into());
-        reaper.spawn(move || child.wait())?;
+        command::detach(child)?;
         Ok(Self { pid, mailbox })
     }
 

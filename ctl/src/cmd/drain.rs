@@ -44,6 +44,7 @@ use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
 use pmig_switchover::Workloads;
+use pmig_sys::deadline::Deadline;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -52,7 +53,6 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long to wait for incoming migrations to finish.
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(60);
@@ -243,10 +243,10 @@ fn wait_for_arrivals(
     limit: Duration,
 ) -> Result<Vec<MigrationId>, Failure> {
     let agent = || Client::connect(socket);
-    let begin = Instant::now();
+    let deadline = Deadline::after(limit);
     loop {
         let arrivals = incoming(&agent()?.status()?, unsettled);
-        if arrivals.is_empty() || begin.elapsed() >= limit {
+        if arrivals.is_empty() || deadline.has_passed() {
             return Ok(arrivals);
         }
         for migration in arrivals {

@@ -18,14 +18,13 @@ use pmig_state::doctor::checks::Check;
 use pmig_state::doctor::checks::CheckStatus;
 use pmig_switchover::Conflict;
 use pmig_switchover::Workloads;
+use pmig_sys::deadline::Deadline;
 use serde_json::json;
 use std::env;
 use std::io;
 use std::io::Write;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 use time::OffsetDateTime;
 
 const VERB: &str = "set-aside";
@@ -156,7 +155,7 @@ fn take_back(context: &Context, workloads: &Workloads, name: &str) -> anyhow::Re
 
 /// Waits until the agent, which follows the records, no longer listens for the workload `name`.
 fn wait_for_ports(context: &Context, name: &str) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PORTS_TIMEOUT;
+    let deadline = Deadline::after(PORTS_TIMEOUT);
     let listening = [name.to_owned(), "listener".to_owned()];
     loop {
         let relays = match Client::connect(&context.socket).and_then(Client::ties) {
@@ -172,11 +171,10 @@ fn wait_for_ports(context: &Context, name: &str) -> anyhow::Result<()> {
             return Ok(());
         };
         anyhow::ensure!(
-            Instant::now() < deadline,
+            deadline.pause(POLL_INTERVAL),
             "{name} belongs to this host now, but its ports are still forwarded: run `pmigctl sever {}`",
             relay.pid
         );
-        thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -8,7 +8,6 @@
 use crate::disk;
 use crate::placement::Change;
 use crate::placement::Placement;
-use crate::records::boot_id;
 use crate::records::Workloads;
 use crate::usage::mount_of;
 use pmig_core::obstacle::data::DATA_CONFLICT;
@@ -20,12 +19,14 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_replica::inode_digest;
 use pmig_replica::inode_digests;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::id_map::IdMap;
 use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::system::boot_id;
 use pmig_sys::setns;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -47,6 +48,10 @@ struct Snapshot {
     file_system: FileSystem,
     /// By the paths relative to `root`.
     digests: Vec<(OsString, String)>,
+}
+
+impl Stored for Snapshot {
+    const SCHEMA: Option<pmig_proto::Schema> = None;
 }
 
 /// Tells files that were deleted from those of a disk that is not mounted, or of a tmpfs after a reboot.
@@ -101,14 +106,11 @@ impl Workloads {
                 digests: Vec::from_iter(digests.map(|(path, digest)| (path.into(), digest))),
             });
         }
-        let bytes = serde_json::to_vec(&snapshots)?;
-        atomic_file::replace(&self.baseline_path(name), &bytes, 0o600, Durability::Full).map(drop)
+        snapshots.store(&self.baseline_path(name), Durability::Full)
     }
 
     pub(crate) fn remove_baseline(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.baseline_path(name))
-            .unless_gone()
-            .map(drop)
+        stored::remove(&self.baseline_path(name)).map(drop)
     }
 
     /// Returns the baseline of a workload that returns, with those of its group: another member may have carried an item away.
@@ -123,9 +125,7 @@ impl Workloads {
             .filter(|name| **name != workload.name)
             .chain(iter::once(&workload.name))
         {
-            let bytes = fs::read(self.baseline_path(name)).unless_gone()?;
-            let snapshots: Vec<Snapshot> =
-                serde_json::from_slice(bytes.as_deref().unwrap_or(b"[]"))?;
+            let snapshots = Vec::load(&self.baseline_path(name))?.unwrap_or_default();
             for Snapshot {
                 root,
                 file_system,

@@ -8,6 +8,7 @@ use pmig_host::logs::Log;
 use pmig_host::set_aside::now;
 use pmig_host::workload::Workload;
 use pmig_sys::command;
+use pmig_sys::command::Helper;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;
@@ -85,36 +86,31 @@ impl Export {
         limit: u64,
         mut deliver: impl FnMut(Vec<u8>) -> io::Result<()>,
     ) -> io::Result<Self> {
-        let mut child = Command::new("journalctl")
+        let mut command = Command::new("journalctl");
+        command
             .args(["--quiet", "--all", "--utc", "--output=short-iso-precise"])
             .args(["--show-cursor", self.start.as_str()])
             .args(&self.filter)
             .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        let (stdout, mut rest) = (child.stdout.take(), self.clone());
-        let copy = || {
-            let mut text = BufReader::new(stdout.ok_or(io::ErrorKind::BrokenPipe)?);
-            loop {
-                let mut chunk = Vec::new();
-                text.by_ref().take(limit / 2).read_to_end(&mut chunk)?;
-                text.by_ref()
-                    .take(limit / 2)
-                    .read_until(b'\n', &mut chunk)?;
-                if let Some(cursor) = take_cursor(&mut chunk) {
-                    rest.start = format!("--after-cursor={cursor}");
-                }
-                if chunk.is_empty() {
-                    return io::Result::Ok(rest);
-                }
-                deliver(chunk)?;
+            .stdout(Stdio::piped());
+        let mut journalctl = Helper::start(&mut command, "journalctl")?;
+        let (stdout, mut rest) = (journalctl.child.stdout.take(), self.clone());
+        let mut text = BufReader::new(stdout.ok_or(io::ErrorKind::BrokenPipe)?);
+        loop {
+            let mut chunk = Vec::new();
+            text.by_ref().take(limit / 2).read_to_end(&mut chunk)?;
+            text.by_ref()
+                .take(limit / 2)
+                .read_until(b'\n', &mut chunk)?;
+            if let Some(cursor) = take_cursor(&mut chunk) {
+                rest.start = format!("--after-cursor={cursor}");
             }
-        };
-        // It closes the pipe, which ends journalctl.
-        let copied = copy();
-        let output = child.wait_with_output()?;
-        copied.and_then(|rest| command::printed(&output, "journalctl").map(|_| rest))
+            if chunk.is_empty() {
+                drop(text);
+                return journalctl.finish(0).map(|_| rest);
+            }
+            deliver(chunk)?;
+        }
     }
 }
 

@@ -7,7 +7,6 @@
 use crate::disk;
 use crate::journal;
 use crate::journal::Export;
-use crate::records::read;
 use crate::records::write;
 use crate::records::Workloads;
 use crate::usage;
@@ -21,6 +20,7 @@ use pmig_host::workload::Workload;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -60,6 +60,8 @@ struct Mark {
     /// The bytes before it, which differ if the file has been truncated or its inode number reused.
     sample: Vec<u8>,
 }
+
+impl Stored for Record {}
 
 /// The logs of all visitors.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -186,7 +188,7 @@ impl Workloads {
     }
 
     fn logs_of_visitors(&self) -> io::Result<Record> {
-        Ok(read(&self.record_of_logs())?.unwrap_or_default())
+        Ok(Record::load(&self.record_of_logs())?.unwrap_or_default())
     }
 
     /// Returns the absolute path of a peer's `log`.

@@ -13,16 +13,14 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_proto::Schema;
 use pmig_runtime::lifecycle::ownership::LeavingContainer;
 use pmig_runtime::systemd::fence::FENCES;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::atomic_file::Durability;
-use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs;
+use pmig_sys::procfs::system::boot_id;
 use pmig_sys::setns;
-use serde::de::DeserializeOwned;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -32,7 +30,6 @@ use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
-pub(crate) const SCHEMA: Schema = Schema(1);
 const RESIDENCE: &str = "json";
 /// A switchover's outcome is the extension of its record, since a rename succeeds on a full disk.
 const OUTCOMES: [Option<Outcome>; 3] = [None, Some(Outcome::Committed), Some(Outcome::Aborted)];
@@ -240,11 +237,6 @@ pub struct Workloads {
     pub(crate) logs: PathBuf,
 }
 
-pub(crate) fn boot_id() -> io::Result<String> {
-    let text = procfs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
-    Ok(text.trim().to_owned())
-}
-
 pub(crate) fn random_id() -> io::Result<MigrationId> {
     MigrationId::random().map_err(io::Error::other)
 }
@@ -268,22 +260,12 @@ pub(crate) fn held_entry(
     })
 }
 
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let bytes = fs::read(path).unless_gone()?;
-    bytes
-        .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
-        .transpose()
-}
+impl Stored for Switchover {}
+impl Stored for Residence {}
 
-pub(crate) fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write(path: &Path, record: &impl Stored) -> io::Result<()> {
     crash_point()?;
-    atomic_file::replace(
-        path,
-        &serde_json::to_vec(&SCHEMA.tag(record))?,
-        0o600,
-        Durability::Full,
-    )
-    .map(drop)
+    record.store(path, Durability::Full)
 }
 
 impl Workloads {
@@ -321,10 +303,7 @@ impl Workloads {
     ) -> io::Result<T> {
         setns::outside(|| {
             let directory = self.directory();
-            if !directory.try_exists()? {
-                fs::create_dir_all(&directory)?;
-                sync_directory(&directory)?;
-            }
+            stored::create_durable_directory(&directory)?;
             let _lock = Flock::lock(File::open(directory)?, FlockArg::LockExclusive)
                 .map_err(|(_, errno)| errno)?;
             work()
@@ -332,16 +311,11 @@ impl Workloads {
     }
 
     /// Reads the records that have one of `extensions`. It needs no lock: a record may be renamed to a later extension meanwhile, once.
-    fn read_all<T: DeserializeOwned>(&self, extensions: &[&str]) -> io::Result<Vec<T>> {
+    fn read_all<T: Stored>(&self, extensions: &[&str]) -> io::Result<Vec<T>> {
         let mut names = BTreeSet::new();
         // A listing may miss both names.
         for _ in 0..2 {
-            for file in fs::read_dir(self.directory())
-                .unless_gone()?
-                .into_iter()
-                .flatten()
-            {
-                let path = file?.path();
+            for path in stored::entries(&self.directory())? {
                 if extensions
                     .iter()
                     .any(|wanted| path.extension() == Some(wanted.as_ref()))
@@ -352,7 +326,7 @@ impl Workloads {
         }
         let first = |name: &PathBuf| {
             let mut all = extensions.iter();
-            all.find_map(|extension| read(&name.with_extension(extension)).transpose())
+            all.find_map(|extension| T::load(&name.with_extension(extension)).transpose())
         };
         names.iter().filter_map(first).collect()
     }
@@ -363,7 +337,7 @@ impl Workloads {
     }
 
     pub(crate) fn residence(&self, name: &str) -> io::Result<Residence> {
-        Ok(read(&self.residence_path(name))?.unwrap_or_default())
+        Ok(Residence::load(&self.residence_path(name))?.unwrap_or_default())
     }
 
     pub(crate) fn residences(&self) -> io::Result<Vec<Residence>> {
@@ -426,7 +400,7 @@ impl Workloads {
             return Ok(());
         }
         self.locked(|| {
-            fs::remove_file(&path).unless_gone()?;
+            stored::remove(&path)?;
             sync_directory(&path)
         })
     }
@@ -447,7 +421,9 @@ impl Workloads {
         role: Role,
     ) -> io::Result<Option<(Switchover, Option<Outcome>)>> {
         for outcome in OUTCOMES {
-            if let Some(switchover) = read(&self.switchover_path(migration, role, outcome))? {
+            if let Some(switchover) =
+                Switchover::load(&self.switchover_path(migration, role, outcome))?
+            {
                 return Ok(Some((switchover, outcome)));
             }
         }

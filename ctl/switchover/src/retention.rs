@@ -11,14 +11,13 @@ use pmig_host::set_aside::now;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::Treatment;
 use pmig_runtime::lifecycle::ownership;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
-use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,10 +36,16 @@ pub enum Custody {
 }
 
 /// For how many seconds agents have seen each entry. Unlike the entry's timestamp, that is not affected by a clock that jumps.
-#[derive(Debug)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Ages {
+    #[serde(skip)]
     path: PathBuf,
     seconds: HashMap<String, u64>,
+}
+
+impl Stored for Ages {
+    const SCHEMA: Option<pmig_proto::Schema> = None;
 }
 
 impl Ages {
@@ -63,11 +68,10 @@ impl Ages {
     }
 
     fn save(&self) -> io::Result<()> {
-        if self.seconds.is_empty() {
-            return fs::remove_file(&self.path).unless_gone().map(drop);
+        match self.seconds.is_empty() {
+            true => stored::remove(&self.path).map(drop),
+            false => self.store(&self.path, Durability::Full),
         }
-        let bytes = serde_json::to_vec(&self.seconds)?;
-        atomic_file::replace(&self.path, &bytes, 0o600, Durability::Full).map(drop)
     }
 }
 
@@ -94,8 +98,7 @@ impl Workloads {
     /// Reads the ages that the previous agent has counted.
     pub fn ages(&self) -> io::Result<Ages> {
         let path = self.state.join("set-aside-ages");
-        let bytes = fs::read(&path).unless_gone()?;
-        let seconds = serde_json::from_slice(bytes.as_deref().unwrap_or(b"{}"))?;
+        let seconds = Ages::load(&path)?.unwrap_or_default().seconds;
         Ok(Ages { path, seconds })
     }
 

@@ -4,7 +4,6 @@
 use crate::admission::is_basis;
 use crate::disk;
 use crate::placement::Placement;
-use crate::records::boot_id;
 use crate::records::Handover;
 use crate::records::Outcome;
 use crate::records::Residence;
@@ -26,6 +25,7 @@ use pmig_runtime::lifecycle::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
+use pmig_sys::procfs::system::boot_id;
 use std::io;
 use std::thread;
 

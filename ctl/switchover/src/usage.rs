@@ -24,11 +24,8 @@ pub(crate) fn overlap(first: &DataItem, second: &DataItem) -> bool {
 
 /// Returns the mount that has `path`, or would have it.
 pub(crate) fn mount_of<'a>(mounts: &'a [MountInfo], path: &Path) -> io::Result<&'a MountInfo> {
-    let above = mounts
-        .iter()
-        .filter(|mount| path.starts_with(path_of(&mount.point)));
-    above
-        .max_by_key(|mount| mount.point.len())
+    mountinfo::locate(mounts, path)
+        .map(|(mount, _)| mount)
         .ok_or_else(|| io::Error::other(format!("no mount has {}", path.display())))
 }
 

@@ -116,7 +116,7 @@ pub fn look(map: BorrowedFd<'_>) -> io::Result<(u32, BpfMap)> {
     found.key_size.set(key_size);
     found.value_size.set(value_size);
     found.most.set(most);
-    found.cpus.set(process::try_possible_cpus()?);
+    found.cpus.set(process::possible_cpus()?);
     Ok((id, found))
 }
 

@@ -21,10 +21,25 @@ impl Deadline {
         self.0.saturating_duration_since(Instant::now())
     }
 
+    /// Returns whether no time is left.
+    pub fn has_passed(self) -> bool {
+        self.left().is_zero()
+    }
+
+    /// Asks `is_done` at each `interval` until it says so, or the deadline has passed. Returns its last answer.
+    pub fn wait_until(self, interval: Duration, mut is_done: impl FnMut() -> bool) -> bool {
+        while !is_done() {
+            if !self.pause(interval) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Sleeps for `interval` before the next attempt. Once the deadline has passed, it returns `false` at once.
     #[must_use]
     pub fn pause(self, interval: Duration) -> bool {
-        let has_time = !self.left().is_zero();
+        let has_time = !self.has_passed();
         if has_time {
             thread::sleep(interval);
         }
@@ -39,4 +54,17 @@ fn pauses_end_at_the_deadline() {
     assert_eq!(deadline.left(), Duration::ZERO);
     assert!(!deadline.pause(Duration::MAX));
     assert!(Deadline::after(Duration::from_secs(600)).pause(Duration::ZERO));
+}
+
+#[test]
+fn a_condition_is_checked_until_it_holds_and_at_least_once() {
+    let (passed, mut answers) = (
+        Deadline::after(Duration::ZERO),
+        [false, false, true].into_iter(),
+    );
+    assert!(passed.wait_until(Duration::MAX, || true));
+    assert!(!passed.wait_until(Duration::MAX, || false));
+    let distant = Deadline::after(Duration::from_secs(600));
+    assert!(distant.wait_until(Duration::ZERO, || answers.next().expect("an answer")));
+    assert_eq!(answers.next(), None);
 }

@@ -40,6 +40,7 @@ pub mod rtnetlink;
 pub mod selinux;
 pub mod setns;
 pub mod spawn_stopped;
+pub mod stored;
 
 pub mod command;
 pub mod lease_set;

@@ -33,7 +33,7 @@ pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
 
 /// Returns the number of possible CPUs, by which the kernel sizes per-CPU data. The sysfs list, such as `0-3`, has no
 /// gaps.
-pub fn try_possible_cpus() -> io::Result<u32> {
+pub fn possible_cpus() -> io::Result<u32> {
     static ALL: OnceLock<u32> = OnceLock::new();
     if let Some(all) = ALL.get() {
         return Ok(*all);
@@ -44,11 +44,6 @@ pub fn try_possible_cpus() -> io::Result<u32> {
         .and_then(|last| last.parse().ok())
         .ok_or(io::ErrorKind::InvalidData)?;
     Ok(*ALL.get_or_init(|| last.saturating_add(1)))
-}
-
-/// Like [`try_possible_cpus`], and 1 on any error. It must not size a buffer.
-pub fn possible_cpus() -> u32 {
-    try_possible_cpus().unwrap_or(1)
 }
 
 /// Duplicates the descriptor `fd` of the thread `tid`.

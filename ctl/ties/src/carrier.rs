@@ -4,6 +4,7 @@
 //! A thread of its own copies what arrives. The owner's thread copies what leaves, and sees it first.
 
 use pmig_relay::poll;
+use pmig_sys::deadline::Deadline;
 use std::io;
 use std::io::BufReader;
 use std::io::Read;
@@ -94,8 +95,8 @@ fn set_timeouts(connection: &dyn Connection) -> io::Result<()> {
 pub(super) fn turn_away(mut connection: Box<dyn Connection>, notice: &Notice) -> io::Result<bool> {
     set_timeouts(connection.as_ref())?;
     connection.write_all(Frame::of(notice).bytes())?;
-    let (deadline, mut input) = (Instant::now() + PING_INTERVAL, BufReader::new(connection));
-    while Instant::now() < deadline {
+    let (deadline, mut input) = (Deadline::after(PING_INTERVAL), BufReader::new(connection));
+    while !deadline.has_passed() {
         if is_last_word(&Frame::read(&mut input)?) {
             return input
                 .get_mut()
@@ -110,10 +111,10 @@ pub(super) fn turn_away(mut connection: Box<dyn Connection>, notice: &Notice) ->
 pub(super) fn part(mut connection: Box<dyn Connection>, notice: &Notice) -> io::Result<()> {
     set_timeouts(connection.as_ref())?;
     connection.write_all(Frame::of(notice).bytes())?;
-    let deadline = Instant::now() + SILENCE_LIMIT;
+    let deadline = Deadline::after(SILENCE_LIMIT);
     let mut input = BufReader::new(connection);
     while !is_last_word(&Frame::read(&mut input)?) {
-        if Instant::now() >= deadline {
+        if deadline.has_passed() {
             return Err(io::ErrorKind::TimedOut.into());
         }
     }

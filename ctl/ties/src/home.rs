@@ -22,6 +22,7 @@ use pmig_relay::mailbox::Signs;
 use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_runtime::systemd::manager;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
@@ -247,8 +248,8 @@ fn order_to_sever(pid: u32, pidfd: BorrowedFd<'_>, mailbox: BorrowedFd<'_>) -> i
     let (receipt, theirs) = mailbox::pair()?;
     mailbox::send(mailbox, &Order::Sever, &[theirs.as_fd()])?;
     drop(theirs);
-    let deadline = Instant::now() + SEVER_LIMIT;
-    while Instant::now() < deadline {
+    let deadline = Deadline::after(SEVER_LIMIT);
+    while !deadline.has_passed() {
         wake(pidfd);
         if poll::wait(&[receipt.as_fd(), pidfd], INTERVAL)?
             || process::pidfd_wait(pidfd, Duration::ZERO)
@@ -297,12 +298,12 @@ impl Deputy<'_> {
         let Some(Ok(answer)) = needs.then(ask) else {
             return Ok(());
         };
-        let deadline = Instant::now() + FLUSH_LIMIT;
+        let deadline = Deadline::after(FLUSH_LIMIT);
         let is_flushed = |pidfd: &ExitWatch| {
             poll::wait(&[answer.as_fd()], PAUSE).unwrap_or(true)
                 || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO)
         };
-        while !is_flushed(&self.pidfd) && Instant::now() < deadline {
+        while !is_flushed(&self.pidfd) && !deadline.has_passed() {
             self.forward(Duration::ZERO)?;
         }
         self.forward(Duration::ZERO).map(drop)
@@ -324,11 +325,8 @@ impl Deputy<'_> {
                 },
             );
         }
-        let deadline = Instant::now() + SHUTDOWN_LIMIT;
-        while !agent.is_stopping() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Some(agent.is_stopping())
+        let is_stopping = || agent.is_stopping();
+        Some(Deadline::after(SHUTDOWN_LIMIT).wait_until(Duration::from_millis(10), is_stopping))
     }
 
     /// Reports a failure of the deputy, and those that the other host has told.
@@ -488,9 +486,8 @@ impl Deputy<'_> {
 
     /// Returns false only if the witness has died without a word.
     fn was_killed_alone(&mut self) -> bool {
-        let (mailbox, deadline) = (self.mailbox.as_fd(), Instant::now() + WITNESS_LIMIT);
-        while !self.signs.is_alone && !self.signs.is_closed && Instant::now() < deadline {
-            std::thread::sleep(PAUSE);
+        let (mailbox, deadline) = (self.mailbox.as_fd(), Deadline::after(WITNESS_LIMIT));
+        while !self.signs.is_alone && !self.signs.is_closed && deadline.pause(PAUSE) {
             self.signs.read(mailbox);
         }
         self.signs.is_alone || !self.signs.is_closed

@@ -5,6 +5,7 @@
 use pmig_host::stored_process::Process;
 use pmig_relay::mailbox;
 use pmig_relay::poll;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
@@ -82,8 +83,8 @@ pub(super) fn until_known<T>(
 
 /// Repeats `attempt` for as long as a migration can wait.
 pub(super) fn insist<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let deadline = Instant::now() + STEP_LIMIT;
-    until_known(&mut attempt, || Instant::now() < deadline, drop).map_or_else(attempt, Ok)
+    let deadline = Deadline::after(STEP_LIMIT);
+    until_known(&mut attempt, || !deadline.has_passed(), drop).map_or_else(attempt, Ok)
 }
 
 /// Kills a relay, unless it has ended.

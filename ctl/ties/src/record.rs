@@ -4,26 +4,21 @@
 use pmig_host::stored_process::Process;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::homefs::locks::reclaim::ServerFile;
 use pmig_state::resources::ties::deputy::DeputyPlan;
 use pmig_state::resources::ties::notes;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
-use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
-
-const SCHEMA: Schema = Schema(1);
 
 /// Names a record: the migration that made the deputy or the proxy, and this host's role in it.
 pub(crate) type Key = (MigrationId, Role);
@@ -106,6 +101,10 @@ fn path(directory: &Path, (migration, role): Key) -> PathBuf {
     directory.join(format!("{migration}.{role}.json"))
 }
 
+impl Stored for Record {
+    const MODE: u32 = 0o666;
+}
+
 impl Record {
     /// Returns the record of a relay whose migration has not succeeded yet.
     pub(crate) fn pending(
@@ -143,15 +142,12 @@ impl Record {
 
     /// Replaces its file atomically. With `sync` that outlives a crash of the host too.
     pub(crate) fn write(&self, directory: &Path, sync: bool) -> io::Result<()> {
-        let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(directory)?;
-        let path = path(directory, self.key());
+        stored::create_private_directory(directory)?;
         let durability = match sync {
             true => Durability::Full,
             false => Durability::Volatile,
         };
-        let bytes = serde_json::to_vec(&SCHEMA.tag(self))?;
-        atomic_file::replace(&path, &bytes, 0o666, durability).map(drop)
+        self.store(&path(directory, self.key()), durability)
     }
 
     /// Makes what has been written for `key` survive a crash of this host, unless it has been removed.
@@ -175,17 +171,8 @@ impl Record {
 
     /// Reads all records. A file that cannot be read is passed to `log`, and left as it is.
     pub(crate) fn all(directory: &Path, log: impl Fn(&io::Error) + Copy) -> Vec<Self> {
-        let entries = fs::read_dir(directory).unless_gone().inspect_err(log);
-        let entries = entries.unwrap_or_default().into_iter().flatten();
-        let entries = entries.filter_map(|entry| entry.inspect_err(log).ok());
-        let paths = entries.map(|entry| entry.path());
-        let paths = paths.filter(|path| path.extension().is_some_and(|end| end == "json"));
-        let read = |path: PathBuf| {
-            let parse = |bytes: Vec<u8>| SCHEMA.parse(&bytes).map_err(|why| why.in_file(&path));
-            let record = fs::read(&path).and_then(parse);
-            record.inspect_err(log).ok()
-        };
-        paths.filter_map(read).collect()
+        let all = Self::load_all(directory, "json").into_iter();
+        all.flat_map(|record| record.inspect_err(log)).collect()
     }
 }
 

@@ -16,14 +16,13 @@ use pmig_state::resources::homefs::export;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
-use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -40,10 +39,6 @@ fn path(table: &TieTable, record: &Record) -> PathBuf {
     table
         .directory()
         .join(format!("{}.suspended", record.migration))
-}
-
-fn sync_directory_of(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Returns whether an agent that stops expects its host to go away and come back. Without systemd only a drain tells.
@@ -108,10 +103,10 @@ pub(super) fn resume(table: &TieTable, mut record: Record) -> io::Result<Record>
     }
     // Once the server has answered a request, that state would repeat it.
     fs::remove_file(&path)?;
-    sync_directory_of(&path).map(|()| record)
+    atomic_file::sync_directory(&path).map(|()| record)
 }
 
 /// Removes the state of a server, if it is suspended.
 pub(super) fn discard(table: &TieTable, record: &Record) -> io::Result<()> {
-    fs::remove_file(path(table, record)).unless_gone().map(drop)
+    stored::remove(&path(table, record)).map(drop)
 }

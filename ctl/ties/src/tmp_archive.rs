@@ -17,6 +17,8 @@ use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashSet;
@@ -62,6 +64,10 @@ struct Request {
     is_shm: bool,
 }
 
+impl Stored for Request {
+    const SCHEMA: Option<pmig_proto::Schema> = None;
+}
+
 /// Has [`save_all`] archive the files of `user`.
 pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io::Result<()> {
     for is_shm in [false, true] {
@@ -75,12 +81,7 @@ pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io:
         };
         if request.directory().try_exists()? {
             let path = table.directory().join(format!("{id}.{REQUEST}"));
-            atomic_file::replace(
-                &path,
-                &serde_json::to_vec(&request)?,
-                0o600,
-                Durability::Full,
-            )?;
+            request.store(&path, Durability::Full)?;
         }
     }
     Ok(())
@@ -117,17 +118,8 @@ pub(super) fn restore_all(table: &TieTable) {
 
 fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> io::Result<()>) {
     let mut run = || -> io::Result<()> {
-        for entry in fs::read_dir(table.directory())
-            .unless_gone()?
-            .into_iter()
-            .flatten()
-        {
-            let path = entry?.path();
-            if path
-                .extension()
-                .is_some_and(|extension| extension == REQUEST)
-            {
-                let request: Request = serde_json::from_slice(&fs::read(&path)?)?;
+        for path in stored::list(table.directory(), REQUEST)? {
+            if let Some(request) = Request::load(&path)? {
                 if let Err(error) = work(&request, &path) {
                     let text = format!(
                         "the temporary files of UID {} ({}): {error}",

@@ -10,10 +10,9 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::program;
 use pmig_state::resources::homefs::capture::client_of;
+use pmig_sys::deadline::Deadline;
 use std::io;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -81,11 +80,13 @@ pub fn temporary_visitors(table: &TieTable) -> Vec<(MigrationId, u32)> {
 
 /// Waits until `deadline` for a client of the file server `export`. Returns the host that has last called, or `None` if the
 /// job has ended.
-pub fn host_of_visitor(table: &TieTable, export: MigrationId, deadline: Instant) -> Option<String> {
+pub fn host_of_visitor(
+    table: &TieTable,
+    export: MigrationId,
+    deadline: Deadline,
+) -> Option<String> {
     let key = (export, Role::Source);
-    while !table.is_linked(key)? && Instant::now() < deadline {
-        thread::sleep(LINK_INTERVAL);
-    }
+    while !table.is_linked(key)? && deadline.pause(LINK_INTERVAL) {}
     match table.get(key)?.end {
         End::FileServer { peer, .. } => Some(peer),
         _ => None,

@@ -37,6 +37,7 @@ use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
 use pmig_switchover::Outcome;
 use pmig_switchover::Workloads;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
 use pmig_ties::transition::Transition;
@@ -45,9 +46,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long to wait for killed processes to be reaped.
 const REAP_LIMIT: Duration = Duration::from_secs(2);
@@ -80,13 +79,12 @@ pub(crate) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
 /// Waits until the killed processes are reaped and their PIDs are free. A process that arrived with such a PID earlier
 /// would get a PID namespace. The wait is bounded, since a parent may never reap its children.
 fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
-    let end = Instant::now() + REAP_LIMIT;
+    let deadline = Deadline::after(REAP_LIMIT);
     for (_, pidfd) in killed {
-        process::pidfd_wait(pidfd.as_fd(), end.saturating_duration_since(Instant::now()));
+        process::pidfd_wait(pidfd.as_fd(), deadline.left());
         // A zombie still takes signals. procfs cannot tell, since a visitor's stand-in gets its PID at once.
-        while process::pidfd_send_signal(pidfd.as_fd(), 0).is_ok() && Instant::now() < end {
-            thread::sleep(Duration::from_millis(1));
-        }
+        let is_reaped = || process::pidfd_send_signal(pidfd.as_fd(), 0).is_err();
+        deadline.wait_until(Duration::from_millis(1), is_reaped);
     }
 }
 

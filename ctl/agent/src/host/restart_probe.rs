@@ -6,6 +6,7 @@
 //! with a hidden subcommand.
 
 use pmig_proto::MigrationId;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::procfs;
@@ -16,9 +17,7 @@ use std::io;
 use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The hidden subcommand that blocks in a system call.
 pub const WAIT_VERB: &str = "wait-in-call";
@@ -97,15 +96,11 @@ impl Probe {
             .stderr(Stdio::null())
             .spawn()?;
         let waiting = Self(child);
-        let begin = Instant::now();
-        loop {
-            if procfs::tasks::syscall(waiting.0.id()).is_some_and(|(own, _)| own == number) {
-                return Ok(waiting);
-            }
-            if begin.elapsed() > START_LIMIT {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            thread::sleep(Duration::from_millis(2));
+        let is_in_call =
+            || procfs::tasks::syscall(waiting.0.id()).is_some_and(|(call, _)| call == number);
+        match Deadline::after(START_LIMIT).wait_until(Duration::from_millis(2), is_in_call) {
+            true => Ok(waiting),
+            false => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 }

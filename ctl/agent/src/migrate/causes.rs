@@ -4,11 +4,10 @@
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_sys::deadline::Deadline;
 use std::io;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
@@ -17,16 +16,8 @@ const REASON_LIMIT: Duration = Duration::from_millis(300);
 /// only a consequence of a peer's abort or a cancellation, whose reason comes over the control link at about the same
 /// time.
 pub(crate) fn reason_or(cancel: &Cancel, failure: Failure) -> Failure {
-    let begin = Instant::now();
-    loop {
-        if let Err(reason) = cancel.check() {
-            return reason;
-        }
-        if begin.elapsed() >= REASON_LIMIT {
-            return failure;
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
+    Deadline::after(REASON_LIMIT).wait_until(Duration::from_millis(5), || cancel.check().is_err());
+    cancel.check().err().unwrap_or(failure)
 }
 
 /// Maps an I/O error on the page store to a failure.

@@ -16,7 +16,7 @@ use pmig_proto::PhaseTime;
 use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_proto::Side;
-use std::thread;
+use pmig_sys::deadline::Deadline;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -162,12 +162,9 @@ impl<'a> Phases<'a> {
             }
             FaultAction::Delay(milliseconds) => {
                 // Sleep in slices, so that a delayed migration can still be cancelled.
-                let end = Instant::now() + Duration::from_millis(milliseconds.into());
-                while Instant::now() < end
-                    && (!phase.is_before_commit() || self.cancel.check().is_ok())
-                {
-                    thread::sleep(Duration::from_millis(10));
-                }
+                let is_cancelled = || phase.is_before_commit() && self.cancel.check().is_err();
+                Deadline::after(Duration::from_millis(milliseconds.into()))
+                    .wait_until(Duration::from_millis(10), is_cancelled);
                 self.check_cancelled(phase)
             }
         }

@@ -31,6 +31,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Owner;
 use pmig_proto::Purpose;
 use pmig_switchover::Workloads;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::io;
@@ -38,7 +39,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long a host that has just booted may take to reach its peers, and to learn the outcomes of its migrations.
 const BOOT_LIMIT: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ pub(crate) fn run(
     is_dry: bool,
     accepted: &[String],
 ) -> Result<RecallReport, Failure> {
-    let deadline = Instant::now() + BOOT_LIMIT;
+    let deadline = Deadline::after(BOOT_LIMIT);
     let (notes, accepted) = (Mutex::default(), risks::of_recall(accepted));
     let (jobs, workloads) = watched(client, None, |cancel, _| {
         Recall {
@@ -89,7 +89,7 @@ struct Recall<'a> {
     agent: &'a Agent,
     cancel: &'a Cancel,
     /// The end of [`BOOT_LIMIT`].
-    deadline: Instant,
+    deadline: Deadline,
     /// Whether only the checks are made, and no record changes.
     is_dry: bool,
     accepted: &'a [String],
@@ -152,7 +152,7 @@ impl Recall<'_> {
         {
             self.pause()?;
         }
-        let deadline = Instant::now() + BOOT_LIMIT;
+        let deadline = Deadline::after(BOOT_LIMIT);
         loop {
             let mut open = records
                 .unsettled()
@@ -169,7 +169,7 @@ impl Recall<'_> {
                 .find(|(migration, role)| !registry.is_active(*migration, *role))
             {
                 None => return Ok(()),
-                Some(_) if Instant::now() < deadline => self.pause()?,
+                Some(_) if !deadline.has_passed() => self.pause()?,
                 Some((migration, _)) => {
                     let text = format!("the migration {migration} is not settled: see `pmigctl status`, and recall again");
                     return Err(Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown));
@@ -196,7 +196,7 @@ impl Recall<'_> {
                     if matches!(
                         failure.code,
                         FailureCode::CannotConnect | FailureCode::UnknownHost
-                    ) && Instant::now() < self.deadline =>
+                    ) && !self.deadline.has_passed() =>
                 {
                     self.pause()?
                 }

@@ -21,9 +21,9 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Purpose;
 use pmig_proto::Target;
+use pmig_sys::deadline::Deadline;
 use pmig_ties::whereabouts;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long the hosts may take to notice that this one is back.
 const LINK_LIMIT: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ pub(crate) fn all(
     let Some(table) = agent.machine.ties() else {
         return Vec::new();
     };
-    let deadline = Instant::now() + LINK_LIMIT;
+    let deadline = Deadline::after(LINK_LIMIT);
     let visitors = whereabouts::temporary_visitors(&table).into_iter();
     let recall = |(export, pid)| {
         let host = whereabouts::host_of_visitor(&table, export, deadline)?;

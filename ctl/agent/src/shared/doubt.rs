@@ -14,6 +14,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_state::memory::postcopy::server::PageServer;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -143,7 +144,7 @@ impl Doubts {
 
     /// Waits at most `limit` for `doubt` to be resolved. The limit restarts while post-copy pages are being served.
     pub(crate) fn wait(&self, doubt: &Mutex<Doubt>, limit: Duration) -> Option<Outcome> {
-        let mut end = Instant::now() + limit;
+        let mut deadline = Deadline::after(limit);
         loop {
             {
                 let doubt = lock(doubt);
@@ -155,11 +156,12 @@ impl Doubts {
                     .as_ref()
                     .is_some_and(|server| !server.is_over())
                 {
-                    end = Instant::now() + limit;
+                    deadline = Deadline::after(limit);
                 }
             }
-            let rest = end.checked_duration_since(Instant::now())?;
-            std::thread::sleep(rest.min(Duration::from_millis(10)));
+            if !deadline.pause(deadline.left().min(Duration::from_millis(10))) {
+                return None;
+            }
         }
     }
 

@@ -14,24 +14,21 @@ use crate::set_aside::directory::Directory;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
 use pmig_proto::MigrationId;
-use pmig_proto::Schema;
-use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::time::SystemTime;
 
-const SCHEMA: Schema = Schema(1);
 /// The name of the private directory on a file system other than that of the store.
 pub const HOLDER: &str = ".pmig-set-aside";
 /// How much of the free space a directory may take that is copied to another file system.
@@ -83,6 +80,10 @@ pub struct Entry {
     pub is_held: bool,
 }
 
+impl Stored for Entry {
+    const MODE: u32 = 0o666;
+}
+
 impl Entry {
     /// Returns an entry with a new ID and the current time.
     pub fn new(owner: &str, origin: &Path) -> io::Result<Self> {
@@ -126,7 +127,7 @@ pub fn now() -> io::Result<u64> {
 }
 
 fn create_private(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    stored::create_private_directory(path)?;
     File::open(path.join(".."))?.sync_all()
 }
 
@@ -148,8 +149,8 @@ impl Store {
     fn announce(&self, entry: &mut Entry, holder: &Path) -> io::Result<Directory> {
         create_private(holder)?;
         entry.path = holder.join(&entry.id);
-        let (directory, bytes) = (entry.directory()?, serde_json::to_vec(&SCHEMA.tag(entry))?);
-        atomic_file::replace(&self.record(entry), &bytes, 0o666, Durability::Full)?;
+        let directory = entry.directory()?;
+        entry.store(&self.record(entry), Durability::Full)?;
         Ok(directory)
     }
 
@@ -203,28 +204,21 @@ impl Store {
         };
         let moved = transfer();
         if moved.is_err() && !entry.path.try_exists()? {
-            fs::remove_file(self.record(&entry)).unless_gone()?;
+            stored::remove(&self.record(&entry))?;
         }
         moved
     }
 
     /// Returns all records, oldest first. After a crash, one may name a directory that has not moved.
     pub fn entries(&self) -> io::Result<Vec<Entry>> {
-        let mut entries: Vec<Entry> = Vec::new();
-        let files = match fs::read_dir(&self.0) {
+        let mut entries: Vec<Entry> = match Entry::load_all(&self.0, "json")
+            .into_iter()
+            .collect::<io::Result<_>>()
+        {
             // A file in its place holds no entries. Only an attempt to add one fails.
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
-            files => files.unless_gone()?,
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Vec::new(),
+            entries => entries?,
         };
-        for file in files.into_iter().flatten() {
-            let path = file?.path();
-            if path.extension() != Some("json".as_ref()) {
-                continue;
-            }
-            if let Some(bytes) = fs::read(&path).unless_gone()? {
-                entries.push(SCHEMA.parse(&bytes).map_err(|error| error.in_file(&path))?);
-            }
-        }
         entries.sort_by_key(|entry| (entry.time, entry.origin.clone()));
         Ok(entries)
     }
@@ -259,7 +253,7 @@ impl Store {
         if let Some(directory) = entry.directory().unless_gone()? {
             directory.delete()?;
         }
-        fs::remove_file(self.record(entry)).unless_gone().map(drop)
+        stored::remove(&self.record(entry)).map(drop)
     }
 
     /// Deletes what has been kept for `retention` and `is_spare`. One failure does not keep the others.

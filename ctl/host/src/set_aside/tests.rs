@@ -121,11 +121,8 @@ fn a_directory_is_deleted_only_when_its_time_is_over() -> io::Result<()> {
 #[test]
 fn the_format_of_a_record_is_stable() {
     let golden = include_str!("golden-1.json").trim();
-    let entry: Entry = SCHEMA.parse(golden.as_bytes()).expect("a record");
-    assert_eq!(
-        serde_json::to_string(&SCHEMA.tag(&entry)).expect("JSON"),
-        golden
-    );
+    let entry = Entry::from_json(golden.as_bytes()).expect("a record");
+    assert_eq!(entry.to_json().expect("JSON"), golden);
 }
 
 #[test]

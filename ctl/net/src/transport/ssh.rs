@@ -15,7 +15,7 @@ use crate::trust::join::JoinRequest;
 use pmig_proto::printable;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_sys::setns;
+use pmig_sys::command;
 use std::io;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -98,7 +98,8 @@ impl Ssh {
             self.pmigctl(&["-oBatchMode=yes", "-oControlMaster=no"], host, RELAY_VERB);
         command.stdin(OwnedFd::from(theirs.try_clone()?));
         command.stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
-        let mut child = setns::outside(move || command.spawn())?;
+        let mut child = command::spawn(&mut command)?;
+        drop(command);
         let (sender, receiver) = channel();
         thread::Builder::new().name("ssh".into()).spawn(move || {
             let mut text = String::new();

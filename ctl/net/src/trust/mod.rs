@@ -10,12 +10,11 @@ pub mod join;
 
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::stored;
 use pmig_sys::sync::lock;
 use std::fs;
-use std::fs::DirBuilder;
 use std::io;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -150,10 +149,7 @@ impl Trust {
     fn write(&self, name: &str, content: &[u8]) -> Result<(), TrustError> {
         let path = self.path(name);
         let write = || -> io::Result<()> {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&self.directory)?;
+            stored::create_private_directory(&self.directory)?;
             atomic_file::replace(&path, content, 0o600, Durability::Full).map(drop)
         };
         write().map_err(|source| TrustError::File { path, source })

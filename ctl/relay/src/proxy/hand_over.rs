@@ -23,6 +23,7 @@ use nix::errno::Errno;
 use nix::sys::socket;
 use nix::sys::socket::MsgFlags;
 use nix::unistd;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::file;
 use pmig_sys::job;
 use pmig_sys::net;
@@ -36,7 +37,6 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long data may take between the two ends of a connection on `lo`.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
@@ -153,7 +153,7 @@ impl Proxy {
     ) -> io::Result<BTreeMap<ChannelId, Flow>> {
         let mut flows = BTreeMap::new();
         let mut buffer = vec![0; CHUNK];
-        let deadline = Instant::now() + SETTLE_LIMIT;
+        let deadline = Deadline::after(SETTLE_LIMIT);
         for channel in channels {
             let id = channel.spec.id;
             let end = self.demand.get(id).or(ends.get(&id).map(AsFd::as_fd));
@@ -163,13 +163,12 @@ impl Proxy {
                 if is_drained && (!is_tcp || is_settled(channel, end)?) {
                     break;
                 }
-                if Instant::now() >= deadline {
+                if !deadline.pause(Duration::from_millis(1)) {
                     return Err(io::Error::other(match end {
                         Some(_) => "a relayed file has too much data in transit",
                         None => "a relayed connection has not been accepted yet",
                     }));
                 }
-                job::poll(&mut [], Some(Duration::from_millis(1)))?;
             }
             // The other end of a file that the process has passed may be anywhere on this host.
             let is_foreign = id >= FROM_PROCESS && end.is_none() && !channel.is_over();

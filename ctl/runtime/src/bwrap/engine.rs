@@ -18,18 +18,17 @@ use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_host::process_tree;
 use pmig_sys::command;
+use pmig_sys::command::Helper;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
-use pmig_sys::setns;
 use serde::Deserialize;
 use serde::Serialize;
 use std::ffi::OsString;
 use std::fs;
-use std::fs::File;
 use std::io;
 use std::io::Read;
 use std::os::fd::AsFd;
@@ -37,9 +36,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// Starts bwrap in the directory `$0`, with its stdin as fd 3 and its stdout as fd 4. Nothing waits for it.
 const START: &str = r#"cd "$0" && exec setsid --fork bwrap --block-fd 3 --info-fd 4 "$@" /proc/none 3<&0 4>&1 </dev/null >/dev/null"#;
@@ -139,14 +136,14 @@ fn wait_for_placeholder(info: UnixStream) -> io::Result<u32> {
         .transpose()?
         .and_then(|own| u32::try_from(own["child-pid"].as_u64()?).ok());
     let pid = pid.ok_or_else(|| io::Error::other("it has started no process"))?;
-    let (pidfd, deadline) = (process::pidfd_open(pid)?, Instant::now() + command::TIMEOUT);
+    let (pidfd, deadline) = (process::pidfd_open(pid)?, Deadline::after(command::TIMEOUT));
     loop {
         let is_reading =
             procfs::read_to_string(procfs::path::of(pid, "syscall"))?.starts_with(BLOCKED);
         match process::pidfd_wait(pidfd.as_fd(), POLL_INTERVAL) {
             true => return Err(io::Error::other("it has exited")),
             false if is_reading => return Ok(pid),
-            false if Instant::now() > deadline => return Err(io::ErrorKind::TimedOut.into()),
+            false if deadline.has_passed() => return Err(io::ErrorKind::TimedOut.into()),
             false => {}
         }
     }
@@ -206,24 +203,22 @@ impl Engine for Bubblewrap {
             &[]
         });
         let ((block, input), (info, output)) = (UnixStream::pair()?, UnixStream::pair()?);
-        let errors = File::from(memory::memfd(c"stderr", false)?);
         command
             .args(["sh", "-c", START])
             .arg(&recipe.directory)
             .args(&recipe.options);
         command
             .stdin(OwnedFd::from(input))
-            .stdout(OwnedFd::from(output))
-            .stderr(errors.try_clone()?);
-        let mut starter = setns::outside(|| command.spawn())?;
+            .stdout(OwnedFd::from(output));
+        let starter = Helper::start(&mut command, "cannot make the sandbox")?;
         drop(command);
-        thread::Builder::new().spawn(move || starter.wait())?;
         let pid = wait_for_placeholder(info).map_err(|error| {
             io::Error::other(format!(
                 "cannot make the sandbox: {error}: {}",
-                command::head_of(&errors)
+                starter.errors()
             ))
-        })?;
+        });
+        let pid = starter.detach().and(pid)?;
         Ok(Placeholder {
             omitted_log_bytes: 0,
             fence: None,

@@ -7,8 +7,8 @@
 use crate::container::json::text;
 use crate::container::log_stream::LogSender;
 use pmig_host::view;
+use pmig_sys::command::Helper;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::setns;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fs;
@@ -24,6 +24,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
+use std::process::Stdio;
 use std::sync::Arc;
 
 /// The most bytes of log files in an archive, which only a checkpoint has.
@@ -304,18 +305,22 @@ impl PartialEq for LogCursor {
 impl Eq for LogCursor {}
 
 fn contents(suffix: &str, mut file: File) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
     if !suffix.ends_with(".gz") {
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        return Ok(bytes);
+        return file.read_to_end(&mut bytes).map(|_| bytes);
     }
-    let output = setns::outside(|| Command::new("gzip").arg("-d").stdin(file).output())?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(io::Error::other(
-            "gzip cannot read the rotated log of the container",
-        )),
+    let name = "gzip cannot read the rotated log of the container";
+    let mut gzip = Helper::start(
+        Command::new("gzip")
+            .arg("-d")
+            .stdin(file)
+            .stdout(Stdio::piped()),
+        name,
+    )?;
+    if let Some(output) = &mut gzip.child.stdout {
+        output.read_to_end(&mut bytes)?;
     }
+    gzip.finish(0).map(|_| bytes)
 }
 
 impl LogCursor {

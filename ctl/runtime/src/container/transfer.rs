@@ -3,22 +3,16 @@
 
 use crate::container::baseline::Baseline;
 use crate::container::baseline::PendingBaseline;
-use pmig_sys::memory;
-use pmig_sys::setns;
-use std::fs::File;
+use pmig_sys::command::Helper;
 use std::io;
 use std::io::Read;
-use std::io::Seek;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
 
 /// Bytes per reply.
 pub(crate) const CHUNK: u64 = 4 << 20;
-/// How much of a command's stderr is reported.
-const MAX_ERRORS: u64 = 2 << 10;
 
 /// Returns the next bytes that the source sends; none at their end.
 pub type Stream<'a> = &'a mut dyn FnMut() -> io::Result<Vec<u8>>;
@@ -50,63 +44,17 @@ impl Parts<'_> {
     }
 }
 
-/// A command that is killed on drop.
-#[derive(Debug)]
-struct Piped {
-    child: Child,
-    name: &'static str,
-    /// A file, since nobody reads it until the command has ended.
-    errors: File,
-}
-
-impl Piped {
-    fn start(command: &mut Command, name: &'static str) -> io::Result<Self> {
-        let errors = File::from(memory::memfd(c"stderr", false)?);
-        command.stderr(errors.try_clone()?);
-        let child = setns::outside(|| command.spawn())
-            .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
-        Ok(Self {
-            child,
-            name,
-            errors,
-        })
-    }
-
-    /// Waits for it, and returns its warnings. Exit codes up to `tolerated` are no failure.
-    fn finish(&mut self, tolerated: i32) -> io::Result<String> {
-        let status = self.child.wait()?;
-        let mut text = Vec::new();
-        self.errors.rewind()?;
-        (&self.errors).take(MAX_ERRORS).read_to_end(&mut text)?;
-        let text = String::from_utf8_lossy(&text).trim().to_owned();
-        match status.code().is_some_and(|code| code <= tolerated) {
-            true => Ok(text),
-            false => Err(io::Error::other(format!(
-                "{} ({status}): {text}",
-                self.name
-            ))),
-        }
-    }
-}
-
-impl Drop for Piped {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The command on the source.
 #[derive(Debug)]
 pub(crate) struct Sender {
-    command: Piped,
+    command: Helper,
     /// Set if it is tar(1) with a root file system.
     pub(crate) baseline: Option<PendingBaseline>,
 }
 
 impl Sender {
     pub(crate) fn start(command: &mut Command, name: &'static str) -> io::Result<Self> {
-        let command = Piped::start(command.stdin(Stdio::null()).stdout(Stdio::piped()), name)?;
+        let command = Helper::start(command.stdin(Stdio::null()).stdout(Stdio::piped()), name)?;
         Ok(Self {
             command,
             baseline: None,
@@ -136,7 +84,7 @@ pub(crate) fn receive(
     name: &'static str,
     stream: Stream<'_>,
 ) -> io::Result<String> {
-    let mut command = Piped::start(command.stdin(Stdio::piped()).stdout(Stdio::null()), name)?;
+    let mut command = Helper::start(command.stdin(Stdio::piped()).stdout(Stdio::null()), name)?;
     let mut input = command
         .child
         .stdin

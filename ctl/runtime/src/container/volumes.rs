@@ -87,13 +87,9 @@ pub(crate) fn showing<'a>(
     host: &[MountInfo],
     container: &'a [MountInfo],
 ) -> (Vec<&'a MountInfo>, Vec<&'a MountInfo>) {
-    let above = host
-        .iter()
-        .filter_map(|mount| Some((mount, path.strip_prefix(path_of(&mount.point)).ok()?)));
-    let Some((nearest, rest)) = above.max_by_key(|(mount, _)| mount.point.len()) else {
+    let Some((nearest, root)) = mountinfo::locate(host, path) else {
         return Default::default();
     };
-    let root = path_of(&nearest.root).join(rest);
     container
         .iter()
         .filter(|mount| mount.device == nearest.device && path_of(&mount.root).starts_with(&root))

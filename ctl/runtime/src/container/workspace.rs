@@ -7,11 +7,10 @@ use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -36,10 +35,7 @@ pub(crate) struct Workspace {
 impl Workspace {
     pub(crate) fn new(directory: &Path) -> io::Result<Self> {
         fs::remove_dir_all(directory).unless_gone()?;
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)?;
+        stored::create_private_directory(directory)?;
         Ok(Self {
             directory: directory.to_owned(),
             is_kept: AtomicBool::new(false),

@@ -33,10 +33,10 @@ use nix::sys::signal::Signal;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use pmig_host::view;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
 use pmig_sys::procfs;
-use pmig_sys::setns;
 use pmig_sys::terminal::Window;
 use serde_json::Value;
 use std::fs;
@@ -184,16 +184,12 @@ impl Deputy {
 
     /// Starts the relay, frees the ports of the container, and fences its name. Its init runs the deputy's program by now.
     pub fn start(self) -> io::Result<()> {
-        let (id, mut relay) = (&self.id, Command::new(wrapper::program()?));
-        relay.args([VERB, "--on", &self.host, id]).current_dir("/");
-        relay
-            .stdin(OwnedFd::from(self.relay_end))
-            .stdout(Stdio::null());
-        let mut child = setns::outside(|| relay.spawn())?;
+        let id = &self.id;
+        let child = command::spawn(&mut own_verb(&["--on", &self.host, id], self.relay_end)?)?;
         if let Err(error) = scope::adopt_relay(child.id()) {
             tracing::warn!(%error, "the relay of a container stays in the agent's cgroup");
         }
-        thread::Builder::new().spawn(move || child.wait())?;
+        command::detach(child)?;
         let (kind, id) = EngineKind::split(id)?;
         let own = kind.foreground()?.inspect(id)?;
         let name = format!(
@@ -339,6 +335,14 @@ impl Attachment {
     }
 }
 
+/// Returns the command that runs [`VERB`] with `socket` as its stdin.
+fn own_verb(arguments: &[&str], socket: UnixStream) -> io::Result<Command> {
+    let mut command = Command::new(wrapper::program()?);
+    command.arg(VERB).args(arguments).current_dir("/");
+    command.stdin(OwnedFd::from(socket)).stdout(Stdio::null());
+    Ok(command)
+}
+
 /// Attaches to the frozen container `id`, so that its client, which comes after the thaw, misses nothing. A process that
 /// outlives the agent keeps the connection, because conmon closes the container's stdin with it.
 pub(crate) fn reserve(kind: EngineKind, id: &str, previous_id: &str) -> io::Result<()> {
@@ -348,15 +352,7 @@ pub(crate) fn reserve(kind: EngineKind, id: &str, previous_id: &str) -> io::Resu
     let (socket, holder_end) = UnixStream::pair()?;
     let files = [listener.as_fd(), own.streams.as_fd(), own.exit.as_fd()];
     rights::send(socket.as_fd(), id.as_bytes(), &files)?;
-    let mut child = setns::outside(|| {
-        Command::new(wrapper::program()?)
-            .args([VERB, RESERVATION])
-            .current_dir("/")
-            .process_group(0)
-            .stdin(OwnedFd::from(holder_end))
-            .stdout(Stdio::null())
-            .spawn()
-    })?;
+    let mut child = command::spawn(own_verb(&[RESERVATION], holder_end)?.process_group(0))?;
     let reap = move || {
         if let Err(error) = scope::adopt_relay(child.id()) {
             tracing::warn!(%error, "the reservation of a container stays in the agent's cgroup");

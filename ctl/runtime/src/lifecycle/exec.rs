@@ -10,13 +10,13 @@ use crate::podman::container::container_of;
 use nix::time::ClockId;
 use pmig_host::process_tree;
 use pmig_host::view;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use std::io;
 use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The engines' default timeout of a health check. Admission refuses an older command.
 const MAX_AGE: Duration = Duration::from_secs(30);
@@ -65,8 +65,8 @@ pub fn wait(init: u32) -> io::Result<Option<Duration>> {
         return Ok(None);
     };
     let monitor = process_tree::parent(init);
-    let (namespace, end) = (view::namespace(init, "pid")?, Instant::now() + 2 * MAX_AGE);
-    while Instant::now() < end {
+    let (namespace, deadline) = (view::namespace(init, "pid")?, Deadline::after(2 * MAX_AGE));
+    while !deadline.has_passed() {
         let (began, mut has_waited) = (unix_time()?, false);
         for pid in tasks::processes()?.collect::<io::Result<Vec<_>>>()? {
             // The runtime that starts a command is a child of the shim.

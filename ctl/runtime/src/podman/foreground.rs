@@ -16,9 +16,9 @@ use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 use nix::sys::socket::UnixAddr;
 use pmig_host::view;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
-use pmig_sys::setns;
 use serde_json::Value;
 use std::fs;
 use std::fs::File;
@@ -32,7 +32,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
 use std::time::SystemTime;
 
@@ -195,9 +194,9 @@ impl Foreground for Podman {
         wait.args(["container", "wait", WATCH_MARK, id])
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
-        let mut child = setns::outside(|| wait.spawn())?;
+        let mut child = command::spawn(&mut wait)?;
         let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        thread::Builder::new().spawn(move || child.wait())?;
+        command::detach(child)?;
         Ok(output.into())
     }
 

@@ -19,8 +19,9 @@ use pmig_host::addresses;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::view;
 use pmig_sys::command;
+use pmig_sys::command::Helper;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::status::Status;
@@ -29,7 +30,6 @@ use pmig_sys::setns;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
-use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
@@ -38,9 +38,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::process::Stdio;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How often the socket of a starting service is tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -151,10 +149,7 @@ pub(super) fn post<T>(
     (request, archive): (&str, &[u8]),
     read: impl FnOnce(UnixStream) -> io::Result<T>,
 ) -> io::Result<T> {
-    let (own, errors) = (
-        directory.join("api"),
-        File::from(memory::memfd(c"stderr", false)?),
-    );
+    let own = directory.join("api");
     fs::create_dir(view::on_host(&own))?;
     std::os::unix::fs::chown(view::on_host(&own), user.user, None)?;
     let socket = own.join("socket");
@@ -164,20 +159,15 @@ pub(super) fn post<T>(
         "--time=10",
         &format!("unix://{}", socket.display()),
     ]);
-    podman
-        .process_group(0)
-        .stdout(Stdio::null())
-        .stderr(errors.try_clone()?);
-    let mut service = setns::outside(|| podman.spawn())?;
+    podman.process_group(0).stdout(Stdio::null());
+    let service = Helper::start(&mut podman, "podman system service")?;
     let ask = || {
-        let (pidfd, deadline) = (
-            process::pidfd_open(service.id())?,
-            Instant::now() + command::TIMEOUT,
-        );
+        let pidfd = process::pidfd_open(service.child.id())?;
+        let deadline = Deadline::after(command::TIMEOUT);
         let stream = account::act(user.user, || loop {
             match UnixStream::connect(view::on_host(&socket)) {
                 Err(_)
-                    if Instant::now() < deadline
+                    if !deadline.has_passed()
                         && !process::pidfd_wait(pidfd.as_fd(), POLL_INTERVAL) => {}
                 connected => return connected,
             }
@@ -185,7 +175,7 @@ pub(super) fn post<T>(
         let stream = stream.map_err(|error| {
             io::Error::other(format!(
                 "podman system service: {error}: {}",
-                command::head_of(&errors)
+                service.errors()
             ))
         })?;
         let request = format!("POST /v4.0.0/libpod/containers/{request}");
@@ -199,9 +189,9 @@ pub(super) fn post<T>(
     let answer = ask();
     if answer.is_err() {
         // It is not reaped yet.
-        let _ = killpg(Pid::from_raw(service.id() as i32), Signal::SIGTERM);
+        let _ = killpg(Pid::from_raw(service.child.id() as i32), Signal::SIGTERM);
     }
-    thread::Builder::new().spawn(move || service.wait())?;
+    service.detach()?;
     answer
 }
 

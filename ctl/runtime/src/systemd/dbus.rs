@@ -17,6 +17,7 @@ use nix::sys::socket::AddressFamily;
 use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 use nix::sys::socket::UnixAddr;
+use pmig_sys::deadline::Deadline;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use std::collections::HashMap;
@@ -27,7 +28,6 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
-use std::time::Instant;
 use zbus::message;
 use zbus::zvariant::serialized::Context;
 use zbus::zvariant::serialized::Data;
@@ -85,7 +85,7 @@ pub(super) fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> 
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: UnixStream,
-    deadline: Instant,
+    deadline: Deadline,
     /// The results of the jobs that have finished, by object path. A private connection gets every signal without
     /// subscribing (`bus_foreach_bus()`, src/core/dbus.c).
     finished_jobs: HashMap<OwnedObjectPath, String>,
@@ -116,7 +116,7 @@ impl Connection {
     fn new(stream: UnixStream) -> Self {
         Self {
             stream,
-            deadline: Instant::now() + TIMEOUT,
+            deadline: Deadline::after(TIMEOUT),
             finished_jobs: HashMap::new(),
         }
     }
@@ -192,7 +192,7 @@ impl Connection {
         ends: fn(&Received) -> bool,
     ) -> io::Result<Option<Vec<u8>>> {
         let serial = OwnedValue::from(serial);
-        self.deadline = Instant::now() + TIMEOUT;
+        self.deadline = Deadline::after(TIMEOUT);
         loop {
             let reply = self.receive()?;
             if ends(&reply) {
@@ -279,7 +279,7 @@ impl Connection {
 impl Read for Connection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let rest = self.deadline.saturating_duration_since(Instant::now());
+            let rest = self.deadline.left();
             if rest.is_zero() {
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -360,7 +360,7 @@ mod tests {
             .expect("written");
         let error = connection.receive().err().map(|error| error.kind());
         assert_eq!(error, Some(io::ErrorKind::InvalidData));
-        connection.deadline = Instant::now() + Duration::from_millis(20);
+        connection.deadline = Deadline::after(Duration::from_millis(20));
         let error = connection.receive().err().map(|error| error.kind());
         assert_eq!(error, Some(io::ErrorKind::TimedOut));
     }

@@ -15,10 +15,9 @@ use crate::systemd::service::transition;
 use crate::systemd::service::LAUNCHER;
 use crate::systemd::volatile;
 use crate::systemd::watchdog;
+use pmig_sys::deadline::Deadline;
 use std::io;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long to wait for a service to become inactive after its processes have died.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -116,19 +115,13 @@ pub(super) fn stay(name: &str) {
 
 /// After the kill: waits until systemd has noticed, and has removed the service's runtime files.
 pub fn wait_until_stopped(name: &str) {
-    let end = Instant::now() + STOP_TIMEOUT;
     with_one_connection(|| {
-        while !is_inactive(name).unwrap_or(false) {
-            if Instant::now() < end {
-                thread::sleep(Duration::from_millis(20));
-                continue;
-            }
-
+        let has_stopped = || is_inactive(name).unwrap_or(false);
+        if !Deadline::after(STOP_TIMEOUT).wait_until(Duration::from_millis(20), has_stopped) {
             // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
             if let Err(error) = Manager::of(name).queue_stop(name) {
                 tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
             }
-            break;
         }
     });
 }

@@ -8,12 +8,11 @@ use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use pmig_host::unit_name;
 use pmig_host::workload::Workload;
+use pmig_sys::deadline::Deadline;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::io;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The units that a start job involves, even that of an active unit.
 const NEEDS: [&str; 4] = ["Requires", "Requisite", "BindsTo", "Wants"];
@@ -143,14 +142,13 @@ pub(super) fn start(name: &str, workload: &Workload) -> io::Result<()> {
 }
 
 fn await_member(name: &str) -> io::Result<()> {
-    let end = Instant::now() + MEMBER_TIMEOUT;
+    let deadline = Deadline::after(MEMBER_TIMEOUT);
     while is_inactive(name)? {
-        if Instant::now() >= end {
+        if !deadline.pause(Duration::from_millis(200)) {
             return Err(io::Error::other(format!(
                 "it has BindsTo={name}, which has not arrived in time"
             )));
         }
-        thread::sleep(Duration::from_millis(200));
     }
     Ok(())
 }

@@ -37,6 +37,7 @@ use pmig_host::process_tree::is_ending;
 use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_host::workload::Workload;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
@@ -51,9 +52,7 @@ use std::path::PathBuf;
 use std::sync::Condvar;
 use std::sync::Mutex;
 use std::sync::PoisonError;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// `argv[0]` of the placeholder.
 const PLACEHOLDER: &str = "pmig-placeholder";
@@ -81,17 +80,16 @@ pub(crate) fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     let roots = Manager::of(name).directory_roots()?;
     let kinds = Vec::from_iter(roots.iter().map(|(kind, _)| *kind)).join(",");
     let wanted = format!("LoadState,ActiveState,DynamicUser,{kinds}");
-    let end = Instant::now() + SYSTEMD_TIMEOUT;
+    let deadline = Deadline::after(SYSTEMD_TIMEOUT);
     loop {
         let found = properties(Some(name), &wanted)?;
         // An earlier attempt may still be stopping.
         let passes = found
             .get("ActiveState")
             .is_some_and(|state| state == "deactivating");
-        if !passes || Instant::now() >= end {
+        if !passes || !deadline.pause(Duration::from_millis(50)) {
             return Ok(is_idle(&found).then(|| directories_of(&found, &roots)));
         }
-        thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -446,16 +444,15 @@ pub(super) fn take_over(name: &str, main: u32) {
 fn set_main(name: &str, main: u32) -> bool {
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
-    let end = Instant::now() + SYSTEMD_TIMEOUT;
+    let deadline = Deadline::after(SYSTEMD_TIMEOUT);
     let tell = || notify(name, main, &format!("MAINPID={main}"));
     let mut told = tell();
     while is_alive() && !is_known() {
-        if Instant::now() >= end {
+        if !deadline.pause(Duration::from_millis(100)) {
             tracing::error!(service = name, main, ?told,
                 "systemd did not accept the main process of a service; the process runs in it regardless");
             return false;
         }
-        thread::sleep(Duration::from_millis(100));
         told = tell();
     }
     if is_alive() {

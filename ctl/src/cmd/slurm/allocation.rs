@@ -11,8 +11,8 @@ use anyhow::ensure;
 use pmig_agent::checkpoint::saved::Saved;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
-use pmig_proto::Schema;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
@@ -24,7 +24,6 @@ use std::time::Duration;
 use std::time::Instant;
 use std::time::SystemTime;
 
-const SCHEMA: Schema = Schema(1);
 /// The name of a record, before its restart count.
 const RECORD: &str = ".pmig-allocation-";
 /// How often an allocation looks for a later one.
@@ -53,20 +52,15 @@ pub(super) struct Allocation {
     record: Record,
 }
 
+impl Stored for Record {}
+
 /// Returns the records in a directory, oldest first. Opening it makes NFS revalidate it.
 fn records(directory: &Path) -> io::Result<Vec<Record>> {
     let mut all = Vec::<Record>::new();
     for entry in fs::read_dir(directory).unless_gone()?.into_iter().flatten() {
         let entry = entry?;
-        if !entry.file_name().to_string_lossy().starts_with(RECORD) {
-            continue;
-        }
-        if let Some(bytes) = fs::read(entry.path()).unless_gone()? {
-            all.push(
-                SCHEMA
-                    .parse(&bytes)
-                    .map_err(|error| error.in_file(&entry.path()))?,
-            );
+        if entry.file_name().to_string_lossy().starts_with(RECORD) {
+            all.extend(Record::load(&entry.path())?);
         }
     }
     all.sort_by_key(|one| one.restart);
@@ -193,7 +187,7 @@ impl Allocation {
         let mut file = tempfile::Builder::new()
             .prefix(series::PREFIX)
             .tempfile_in(&self.directory)?;
-        file.write_all(&serde_json::to_vec(&SCHEMA.tag(&self.record))?)?;
+        file.write_all(self.record.to_json()?.as_bytes())?;
         file.as_file().sync_data()?;
         match replaces {
             true => file.persist(self.path(self.record.restart))?,
@@ -403,6 +397,6 @@ mod tests {
             has_ended: true,
             failures: 1,
         };
-        assert_eq!(SCHEMA.parse::<Record>(stored).unwrap(), record);
+        assert_eq!(Record::from_json(stored).unwrap(), record);
     }
 }

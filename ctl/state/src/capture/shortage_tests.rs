@@ -62,7 +62,7 @@ fn capture_without_file_descriptors() {
     ));
     assert_emfile(ownership::describe(&mut tree));
     assert_emfile(written_files_except(&[], &[]));
-    assert_emfile(process::try_possible_cpus());
+    assert_emfile(process::possible_cpus());
     assert_emfile(addresses::interface_index(b"lo"));
     assert_emfile(addresses::interface_name(1));
     assert_emfile(Code::own());

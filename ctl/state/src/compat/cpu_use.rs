@@ -85,8 +85,10 @@ pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<F
     // Avoids reading the code again while the processes are frozen.
     static CACHE: Cache = Mutex::new(BTreeMap::new());
     let tids = |index: usize| tree.processes.get(index).map(Image::host_tid);
-    let mut all = tree.processes.iter();
-    let has_moved = all.any(|one| view::own_time_namespace(one.host_tid()).is_some());
+    let mut has_moved = false;
+    for process in &tree.processes {
+        has_moved = has_moved || view::own_time_namespace(process.host_tid())?.is_some();
+    }
     Checker::new(tree, here, there, has_moved, &CACHE).run(&tids)
 }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds out why `pmig.ko` is not loaded, without loading it.
 
+use pmig_sys::command;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 /// The kernel series that the module builds for, one a line.
 const SERIES: &str = include_str!("../../../../kmod/audit/series");
@@ -30,11 +30,7 @@ struct Installation {
 /// Explains why the running kernel, Linux `release`, has no module loaded.
 pub(super) fn why_not_loaded(release: &str) -> Advice {
     let read = |path: &str| fs::read_to_string(path).ok();
-    let modinfo = Command::new("/sbin/modinfo")
-        .args(["-F", "signer", "pmig"])
-        .output()
-        .ok()
-        .filter(|output| output.status.success());
+    let modinfo = command::run(&["/sbin/modinfo", "-F", "signer", "pmig"]).ok();
     Installation {
         release: release.to_owned(),
         config: read(&format!("/boot/config-{release}"))
@@ -42,7 +38,7 @@ pub(super) fn why_not_loaded(release: &str) -> Advice {
         has_headers: Path::new(&format!("/lib/modules/{release}/build")).exists(),
         has_dkms: Path::new("/var/lib/dkms/pmig").exists(),
         failed_build: failed_build(release),
-        signer: modinfo.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+        signer: modinfo.map(|signer| signer.trim().to_owned()),
         requires_signature: read("/sys/module/module/parameters/sig_enforce")
             .is_some_and(|value| value.trim() == "Y")
             || read("/sys/kernel/security/lockdown").is_some_and(|mode| !mode.contains("[none]")),

@@ -23,7 +23,6 @@ use pmig_host::addresses::InterfaceAddress;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_proto::MigrationId;
-use pmig_proto::Schema;
 use pmig_runtime::adapters;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
@@ -32,18 +31,17 @@ use pmig_sys::atomic_file::Durability;
 use pmig_sys::credentials;
 use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::credentials::FileCredentials;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
-
-const SCHEMA: Schema = Schema(1);
 
 /// The undo log of one migration: staged files, created directories, moving addresses, and service or container state.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -117,6 +115,10 @@ pub struct UndoLog {
     pub(crate) user: Option<FileCredentials>,
 }
 
+impl Stored for UndoLog {
+    const MODE: u32 = 0o666;
+}
+
 impl UndoLog {
     /// Creates an empty log for a migration, to be stored in `directory`.
     pub fn new(directory: &Path, migration: MigrationId) -> Self {
@@ -130,29 +132,21 @@ impl UndoLog {
     pub fn load(directory: &Path, migration: MigrationId) -> io::Result<Self> {
         let fresh = Self::new(directory, migration);
         let path = directory.join(migration.to_string());
-        match fs::read(&path) {
-            // The host crashed before the unsynced log reached the disk; nothing that it named survives a reboot.
-            Ok(bytes) if bytes.is_empty() => Ok(fresh),
-            Ok(bytes) => Ok(Self {
+        match fs::read(&path).unless_gone()? {
+            Some(json) if !json.is_empty() => Ok(Self {
                 file: fresh.file,
-                ..SCHEMA.parse(&bytes).map_err(|error| error.in_file(&path))?
+                ..Self::from_json(&json).map_err(|error| error.in_file(&path))?
             }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(fresh),
-            Err(error) => Err(error),
+            // It is empty if the host crashed before the unsynced log reached the disk; nothing that it named survives a reboot.
+            _ => Ok(fresh),
         }
     }
 
     /// Lists the migrations that have a log in `directory`.
     pub fn all(directory: &Path) -> io::Result<Vec<MigrationId>> {
-        let entries = match fs::read_dir(directory) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
-        let name = |entry: fs::DirEntry| entry.file_name().into_string().ok();
-        let entries: Vec<fs::DirEntry> = entries.collect::<Result<_, _>>()?;
-        let names = entries.into_iter().filter_map(name);
-        Ok(names.filter_map(|name| name.parse().ok()).collect())
+        let migration = |path: &PathBuf| path.file_name()?.to_str()?.parse().ok();
+        let paths = stored::entries(directory)?;
+        Ok(paths.iter().filter_map(migration).collect())
     }
 
     /// Writes the log to disk. Must precede the creation of anything that it names.
@@ -172,17 +166,12 @@ impl UndoLog {
                 .map(|_| FileCredentials::default())
                 .as_ref(),
         )?;
-        let directory = path.parent().unwrap_or(Path::new("/"));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)?;
+        stored::create_private_directory(path.parent().unwrap_or(Path::new("/")))?;
         let durability = match self.outlives_host() {
             true => Durability::Full,
             false => Durability::Volatile,
         };
-        let bytes = serde_json::to_vec(&SCHEMA.tag(self))?;
-        atomic_file::replace(path, &bytes, 0o666, durability).map(drop)
+        self.store(path, durability)
     }
 
     /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is

@@ -10,6 +10,7 @@ use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
 use pmig_host::view;
 use pmig_runtime::systemd::scope::is_for_arrival;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -32,7 +33,6 @@ use std::process::Stdio;
 use std::sync::atomic::Ordering;
 use std::sync::OnceLock;
 use std::time::Duration;
-use std::time::Instant;
 
 /// The vessel executable.
 static VESSEL: &[u8] = include_bytes!(env!("PMIG_VESSEL_ELF"));
@@ -76,15 +76,14 @@ impl Spawner {
 
     /// Waits for the released spawner to exit, and kills it after a second.
     pub(crate) fn finish(mut self) {
-        let deadline = Instant::now() + Duration::from_secs(1);
-        while Instant::now() < deadline {
+        let deadline = Deadline::after(Duration::from_secs(1));
+        while !deadline.has_passed() {
             if self.has_ended() {
                 return;
             }
             // Polling would take the CPU from it, but it must have its time when fds are short too.
-            let left = deadline.saturating_duration_since(Instant::now());
             match process::pidfd_open(self.0.id()) {
-                Ok(pidfd) => drop(process::pidfd_wait(pidfd.as_fd(), left)),
+                Ok(pidfd) => drop(process::pidfd_wait(pidfd.as_fd(), deadline.left())),
                 Err(_) => std::thread::sleep(Duration::from_millis(1)),
             }
         }
@@ -145,7 +144,7 @@ pub(crate) fn recall(
         .and_then(|pidfd| launch([program()?, control.file()], control.stub()).map(|()| pidfd));
     let pidfd = launched.map_err(VesselError::agent("turn a process into a vessel"))?;
     let has_ended = || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO);
-    wait_for_start(&control, Instant::now() + options.timeout, has_ended)?;
+    wait_for_start(&control, Deadline::after(options.timeout), has_ended)?;
     Ok(Spawned {
         pid,
         own_pid: pid,
@@ -278,7 +277,7 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
 /// Waits until the vessel serves its first slot.
 fn wait_for_start(
     control: &Control,
-    deadline: Instant,
+    deadline: Deadline,
     mut has_ended: impl FnMut() -> bool,
 ) -> Result<(), VesselError> {
     loop {
@@ -292,7 +291,7 @@ fn wait_for_start(
         if over && control.state().load(Ordering::Acquire) == abi::STARTING {
             return Err(VesselError::Died);
         }
-        if Instant::now() >= deadline {
+        if deadline.has_passed() {
             let what = "start".to_owned();
             return Err(VesselError::Timeout { what });
         }
@@ -306,14 +305,11 @@ fn wait_until_ready(
     own: HelperNamespaces,
     timeout: Duration,
 ) -> Result<(u32, u32, OwnedFd), VesselError> {
-    let deadline = Instant::now() + timeout;
+    let deadline = Deadline::after(timeout);
     wait_for_start(control, deadline, || spawner.has_ended())?;
-    let mut child = control.child();
-    while child == 0 && Instant::now() < deadline {
-        // The child was ready before its parent stored the PID.
-        std::thread::sleep(Duration::from_micros(50));
-        child = control.child();
-    }
+    // The child may be ready before its parent has stored the PID.
+    deadline.wait_until(Duration::from_micros(50), || control.child() != 0);
+    let child = control.child();
     let host_pid = if own.pid_namespace && !own.is_init {
         only_child(child)?
     } else {

@@ -10,7 +10,6 @@ mod visit;
 use crate::records::random_id;
 use crate::records::Residence;
 use crate::records::Switchover;
-use crate::records::SCHEMA;
 use crate::ArrivalGuard;
 use crate::Outcome;
 use crate::Workloads;
@@ -29,6 +28,7 @@ use pmig_proto::Role;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_sys::procfs;
+use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
 use std::fs;
 use std::io;
@@ -584,10 +584,10 @@ fn records_keep_their_format() -> io::Result<()> {
         .trim()
         .split_once('\n')
         .expect("two records");
-    let switchover: Switchover = SCHEMA.parse(first.as_bytes()).expect("a switchover");
-    let residence: Residence = SCHEMA.parse(second.as_bytes()).expect("a residence");
-    assert_eq!(serde_json::to_string(&SCHEMA.tag(&switchover))?, first);
-    assert_eq!(serde_json::to_string(&SCHEMA.tag(&residence))?, second);
+    let switchover = Switchover::from_json(first.as_bytes()).expect("a switchover");
+    let residence = Residence::from_json(second.as_bytes()).expect("a residence");
+    assert_eq!(switchover.to_json()?, first);
+    assert_eq!(residence.to_json()?, second);
     Ok(())
 }
 
@@ -597,13 +597,13 @@ fn the_fields_of_release_0_7_0_keep_their_format() -> io::Result<()> {
         .trim()
         .split_once('\n')
         .expect("two records");
-    let switchover: Switchover = SCHEMA.parse(first.as_bytes()).expect("a switchover");
-    let residence: Residence = SCHEMA.parse(second.as_bytes()).expect("a residence");
+    let switchover = Switchover::from_json(first.as_bytes()).expect("a switchover");
+    let residence = Residence::from_json(second.as_bytes()).expect("a residence");
     assert_eq!(switchover.absence().address(), "b:7788");
     assert_eq!(switchover.workload.returns_to.as_deref(), Some("a"));
     assert_eq!(residence.toggled, [("db.socket".to_owned(), true)]);
-    assert_eq!(serde_json::to_string(&SCHEMA.tag(&switchover))?, first);
-    assert_eq!(serde_json::to_string(&SCHEMA.tag(&residence))?, second);
+    assert_eq!(switchover.to_json()?, first);
+    assert_eq!(residence.to_json()?, second);
     Ok(())
 }
 

@@ -6,10 +6,14 @@
 use crate::procfs;
 use crate::procfs::names;
 use crate::procfs::path;
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::path::PathBuf;
 
 /// A mount.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct MountInfo {
     /// Mount ID.
     pub id: u64,
@@ -33,6 +37,23 @@ pub struct MountInfo {
     pub source: Vec<u8>,
     /// Superblock options, escaped by [`names::escape`].
     pub file_system_options: Vec<String>,
+}
+
+impl MountInfo {
+    /// Returns [`Self::point`] as a path.
+    pub fn point(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.point))
+    }
+
+    /// Returns [`Self::root`] as a path.
+    pub fn root(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.root))
+    }
+
+    /// Returns whether the mount itself allows writing. Its file system may not.
+    pub fn is_writable(&self) -> bool {
+        self.options.iter().any(|option| option == "rw")
+    }
 }
 
 /// Decodes the three-digit octal escapes of spaces, tabs, newlines and backslashes.
@@ -84,7 +105,7 @@ fn line(text: &str) -> Option<MountInfo> {
 }
 
 /// Returns whether `path` is `directory` or below it.
-fn is_below(path: &[u8], directory: &[u8]) -> bool {
+pub fn is_below(path: &[u8], directory: &[u8]) -> bool {
     let rest = path.strip_prefix(directory);
     rest.is_some_and(|rest| directory == b"/" || rest.is_empty() || rest.starts_with(b"/"))
 }
@@ -131,6 +152,14 @@ pub fn holder<'a>(
     above.max_by_key(|mount| mount.point.len())
 }
 
+/// Returns the [`holder`] of `path`, which may have redundant slashes, and its path within that file system.
+pub fn locate<'a>(mounts: &'a [MountInfo], path: &Path) -> Option<(&'a MountInfo, PathBuf)> {
+    let path = PathBuf::from_iter(path.components());
+    let mount = holder(mounts, path.as_os_str().as_bytes())?;
+    let rest = path.strip_prefix(mount.point()).ok()?.components();
+    Some((mount, mount.root().components().chain(rest).collect()))
+}
+
 /// Returns each value of the file system's option `name`, still escaped.
 pub fn values<'a>(mount: &'a MountInfo, name: &'a str) -> impl Iterator<Item = &'a str> {
     let options = mount.file_system_options.iter();
@@ -169,15 +198,8 @@ mod tests {
         let mount = |id, parent, point: &str| MountInfo {
             id,
             parent,
-            device: String::new(),
-            root: Vec::new(),
             point: point.into(),
-            options: Vec::new(),
-            follows: false,
-            is_shared: false,
-            kind: String::new(),
-            source: Vec::new(),
-            file_system_options: Vec::new(),
+            ..MountInfo::default()
         };
         let all = vec![
             mount(10, 1, "/"),
@@ -195,6 +217,22 @@ mod tests {
         assert_eq!(seen.first(), Some(&10));
         seen.sort_unstable();
         assert_eq!(seen, [10, 12, 14, 16, 17]);
+    }
+
+    #[test]
+    fn a_path_is_located_in_its_nearest_mount() {
+        let table = [
+            "1 0 8:1 / / rw - ext4 a rw",
+            "2 1 8:2 /data /srv/www rw - ext4 b rw",
+        ];
+        let mounts = table.map(|text| line(text).expect("readable"));
+        let find = |path| {
+            let (mount, inner) = locate(&mounts, Path::new(path)).expect("a mount");
+            (mount.id, inner.into_os_string())
+        };
+        assert_eq!(find("/srv//www/a/"), (2, "/data/a".into()));
+        assert_eq!(find("/srv/www"), (2, "/data".into()));
+        assert_eq!(find("/srv/www2"), (1, "/srv/www2".into()));
     }
 
     #[test]

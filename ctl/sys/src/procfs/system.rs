@@ -16,6 +16,12 @@ pub fn sysctl(name: &str) -> Option<u64> {
     procfs::first_number(&procfs::read_record_to_string(path::sysctl(name)).ok()?)
 }
 
+/// Returns the ID of this boot.
+pub fn boot_id() -> std::io::Result<String> {
+    let text = procfs::read_to_string(path::sysctl("kernel/random/boot_id"))?;
+    Ok(text.trim().to_owned())
+}
+
 /// Returns `MemAvailable` in bytes. The `procfs` crate would fail if the kernel dropped an unrelated field.
 pub fn available_memory() -> Option<u64> {
     procfs::size_field(

@@ -12,12 +12,12 @@ use crate::record::Key;
 use pmig_host::stored_process::Process;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::MigrationId;
-use pmig_proto::Schema;
 use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
-use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
@@ -35,7 +35,6 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-const SCHEMA: Schema = Schema(1);
 const OUTLET: &str = "outlet";
 const INLET: &str = "inlet";
 /// The file that tells the next agent that this host has been shut down.
@@ -181,6 +180,9 @@ pub(crate) struct Inlet {
     pub(crate) links: i32,
 }
 
+impl Stored for OutletRecord {}
+impl Stored for Inlet {}
+
 /// The outlets and inlets of this host. An outlet may be locked before either map, and never after.
 #[derive(Debug)]
 pub(crate) struct Forwardings {
@@ -202,51 +204,32 @@ impl Forwardings {
             standbys: Standbys::default(),
             is_due: Default::default(),
         };
-        let entries = fs::read_dir(&all.directory)
-            .unless_gone()
-            .inspect_err(&report);
-        for entry in entries.unwrap_or_default().into_iter().flatten() {
-            if let Err(error) = entry.and_then(|entry| all.read(&entry.path())) {
-                report(&error);
+        for record in OutletRecord::load_all(&all.directory, OUTLET) {
+            match record {
+                Ok(record) => all.add_outlet(record.into()),
+                Err(error) => report(&error),
+            }
+        }
+        for inlet in Inlet::load_all(&all.directory, INLET) {
+            match inlet {
+                Ok(inlet) => drop(lock(&all.inlets).insert(inlet.session, inlet)),
+                Err(error) => report(&error),
             }
         }
         all
-    }
-
-    fn read(&self, path: &Path) -> io::Result<()> {
-        let bytes = fs::read(path)?;
-        if path.extension() == Some(OUTLET.as_ref()) {
-            let record: OutletRecord = SCHEMA.parse(&bytes).map_err(|why| why.in_file(path))?;
-            self.add_outlet(record.into());
-        } else if path.extension() == Some(INLET.as_ref()) {
-            let inlet: Inlet = SCHEMA.parse(&bytes).map_err(|why| why.in_file(path))?;
-            lock(&self.inlets).insert(inlet.session, inlet);
-        }
-        Ok(())
     }
 
     fn path(&self, id: MigrationId, kind: &str) -> PathBuf {
         self.directory.join(format!("{id}.{kind}"))
     }
 
-    fn write(
-        &self,
-        path: &Path,
-        record: &impl Serialize,
-        durability: Durability,
-    ) -> io::Result<()> {
+    fn write(&self, path: &Path, record: &impl Stored, durability: Durability) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
-        atomic_file::replace(
-            path,
-            &serde_json::to_vec(&SCHEMA.tag(record))?,
-            0o600,
-            durability,
-        )
-        .map(drop)
+        record.store(path, durability)
     }
 
     fn unlink(&self, id: MigrationId, kind: &str) {
-        if let Err(error) = fs::remove_file(self.path(id, kind)).unless_gone() {
+        if let Err(error) = stored::remove(&self.path(id, kind)) {
             tracing::warn!(%error, "cannot remove the record of a forwarding");
         }
     }
@@ -257,8 +240,7 @@ impl Forwardings {
 
     /// Returns whether the previous agent has ended with a shutdown of this host, and forgets that.
     pub(crate) fn take_shutdown(&self) -> io::Result<bool> {
-        let removed = fs::remove_file(self.directory.join(SHUTDOWN));
-        Ok(removed.unless_gone()?.is_some())
+        stored::remove(&self.directory.join(SHUTDOWN))
     }
 
     pub(crate) fn outlets(&self) -> Vec<SharedOutlet> {
@@ -355,12 +337,12 @@ mod tests {
             .trim()
             .split_once('\n')
             .expect("two records");
-        let outlet: OutletRecord = SCHEMA.parse(first.as_bytes()).expect("an outlet");
-        let inlet: Inlet = SCHEMA.parse(second.as_bytes()).expect("an inlet");
+        let outlet = OutletRecord::from_json(first.as_bytes()).expect("an outlet");
+        let inlet = Inlet::from_json(second.as_bytes()).expect("an inlet");
         assert_eq!((outlet.pid, outlet.destination.port), (7, 7788));
         assert_eq!((inlet.session, inlet.forwarder.pid), (outlet.id, 8));
-        assert_eq!(serde_json::to_string(&SCHEMA.tag(&outlet))?, first);
-        assert_eq!(serde_json::to_string(&SCHEMA.tag(&inlet))?, second);
+        assert_eq!(outlet.to_json()?, first);
+        assert_eq!(inlet.to_json()?, second);
         Ok(())
     }
 }

@@ -42,12 +42,11 @@ use pmig_state::resources::netns::prepare::HostVethMode;
 use pmig_state::restorer;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_state::vessels::spawn_options::SpawnOptions;
+use pmig_sys::deadline::Deadline;
 use pmig_ties::forwarding::takeover;
 use pmig_ties::forwarding::takeover::TakeoverGuard;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 impl HostDestination {
     /// See [`crate::machine::Machine::destination`].
@@ -216,13 +215,13 @@ fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
         .as_ref()
         .filter(|own| !own.is_renumbered() && !own.engine.is_system())?;
     let wanted = tree.network.as_ref()?;
-    let end = Instant::now() + AUTOCONF_LIMIT;
+    let deadline = Deadline::after(AUTOCONF_LIMIT);
     loop {
         let found = netns::capture::network(pid);
         if found.as_ref().is_some_and(|found| found.is_like(wanted)) {
             return None;
         }
-        if Instant::now() > end {
+        if !deadline.pause(Duration::from_millis(50)) {
             tracing::debug!(
                 ?found,
                 ?wanted,
@@ -230,6 +229,5 @@ fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
             );
             return Some(Found::process(&obstacle::destination::CONTAINER_NETWORK));
         }
-        thread::sleep(Duration::from_millis(50));
     }
 }

@@ -8,23 +8,22 @@ use crate::undo_log::files::Stamp;
 use pmig_host::paths::is_below;
 use pmig_host::process_tree::first_alive;
 use pmig_host::view;
-use pmig_proto::Schema;
 use pmig_sys::procfs::tasks;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::path::PathBuf;
 
 /// Directory of the records. A reboot clears it along with the processes.
 const RECORDS_DIRECTORY: &str = "/proc/self/root/run/pmig/remnants";
-const SCHEMA: Schema = Schema(1);
 
 /// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
 /// which nothing else shares.
 fn record_path(pid: u32) -> io::Result<Option<PathBuf>> {
-    let namespace = view::try_own_time_namespace(first_alive(pid))?;
+    let namespace = view::own_time_namespace(first_alive(pid))?;
     Ok(namespace.map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}"))))
 }
 
@@ -49,10 +48,7 @@ pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
         return Ok(());
     };
     // Namespace inode numbers are reused.
-    match fs::remove_file(&note) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    stored::remove(&note)?;
     if remnants.is_empty() {
         return Ok(());
     }
@@ -61,16 +57,12 @@ pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
 }
 
 fn read(record: &Path) -> io::Result<Vec<StaleCopy>> {
-    match fs::read(record) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        bytes => SCHEMA
-            .parse_all(&bytes?)
-            .map_err(|error| error.in_file(record)),
-    }
+    Ok(Vec::load(record)?.unwrap_or_default())
 }
 
 fn write(record: &Path, copies: &[StaleCopy]) -> io::Result<()> {
-    fs::write(record, serde_json::to_vec(&SCHEMA.tag_all(copies))?)
+    // In place, since `remove_outdated` would remove a temporary name.
+    fs::write(record, copies.to_vec().to_json()?)
 }
 
 /// Removes the records of processes that have exited.

@@ -27,7 +27,9 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if !kernel_features::AIO.require(contexts().next().is_some(), report) {
         return;
     }
-    let cpus = process::possible_cpus();
+    let Some(cpus) = report.checked("the number of possible CPUs", process::possible_cpus()) else {
+        return;
+    };
     let wanted = contexts().map(|one| u64::from(aio::wanted(&one.context, cpus)));
     let wanted = wanted.fold(0, u64::saturating_add);
     let most = system::sysctl("fs/aio-max-nr").unwrap_or(u64::MAX);
@@ -58,8 +60,9 @@ pub(crate) fn reserve(list: &mut List, image: &Image) {
 
 /// Creates the AIO contexts of a process in image order, by which the module identifies them.
 pub(crate) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
-    let cpus = process::possible_cpus();
     for part in image.aio.chunks(1024) {
+        let cpus =
+            process::possible_cpus().map_err(VesselError::agent("count the possible CPUs"))?;
         let mut list = List::new();
         for one in part {
             let address = list.words(&[0]);

@@ -22,11 +22,19 @@ const WRITE_ONLY: u32 = 1 << 4;
 
 /// Reports maps that depend on the number of possible CPUs, if it differs on this host.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let here = process::possible_cpus();
-    let differs = |one: &&BpfImage| one.map.depends_on_cpus() && one.map.cpus.get() != here;
-    if let Some(one) = tree.bpf_maps.iter().find(differs) {
-        let text = format!("{}, not {here}", one.map.cpus);
-        report.add(&destination::BPF_CPUS, text);
+    for image in tree
+        .bpf_maps
+        .iter()
+        .filter(|image| image.map.depends_on_cpus())
+    {
+        let Some(here) = report.checked("the number of possible CPUs", process::possible_cpus())
+        else {
+            return;
+        };
+        if image.map.cpus.get() != here {
+            let text = format!("{}, not {here}", image.map.cpus);
+            return report.add(&destination::BPF_CPUS, text);
+        }
     }
 }
 
@@ -104,7 +112,7 @@ mod tests {
             let mut tree = Tree::from(Image::empty(5));
             let mut map = BpfMap::new_zeroed();
             map.kind.set(kind);
-            map.cpus.set(process::possible_cpus() + 1);
+            map.cpus.set(process::possible_cpus().expect("a count") + 1);
             tree.bpf_maps.push(BpfImage {
                 map,
                 elements: Vec::new(),

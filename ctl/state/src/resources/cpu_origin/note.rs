@@ -12,9 +12,9 @@ use crate::resources::mempolicy::restore::is_made_static;
 use crate::resources::threads::affinity;
 use crate::resources::threads::amx;
 use pmig_host::view;
-use pmig_proto::Schema;
-use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
 use pmig_wire::mempolicy::STATIC_NODES;
 use pmig_wire::process::facts;
 use pmig_wire::thread::CpuOrigin;
@@ -28,7 +28,6 @@ use std::path::PathBuf;
 
 /// A reboot clears it along with the processes.
 const DIRECTORY: &str = "/proc/self/root/run/pmig/cpu-origins";
-const SCHEMA: Schema = Schema(1);
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Note {
@@ -51,8 +50,10 @@ struct Mask {
     effective: Vec<u8>,
 }
 
+impl Stored for Note {}
+
 fn path(tid: u32) -> io::Result<Option<PathBuf>> {
-    let namespace = view::try_own_time_namespace(tid)?;
+    let namespace = view::own_time_namespace(tid)?;
     Ok(namespace.map(|own| PathBuf::from(format!("{DIRECTORY}/{own}"))))
 }
 
@@ -126,14 +127,8 @@ pub fn describe(tree: &mut Tree, may_use_all: bool) -> io::Result<()> {
     let file = tree
         .first()
         .map_or(Ok(None), |first| path(first.host_tid()))?;
-    let bytes = file.map_or(Ok(None), |file| fs::read(file).unless_gone())?;
-    let origin = match bytes {
-        Some(bytes) => SCHEMA
-            .parse::<Note>(&bytes)
-            .map_err(io::Error::other)?
-            .apply(tree, possible),
-        None => None,
-    };
+    let note = file.map_or(Ok(None), |file| Note::load(&file))?;
+    let origin = note.and_then(|note| note.apply(tree, possible));
     let cpus = origin.unwrap_or(possible).into();
     *tree.parts.get_mut() = (!may_use_all).then_some(CpuOrigin { cpus });
     Ok(())
@@ -217,11 +212,11 @@ pub(super) fn write(tree: &Tree, restore: &Restore<'_>) -> io::Result<()> {
     let note = of_restored(tree, restore)?;
     if note == Note::default() {
         // Namespace inode numbers are reused.
-        return fs::remove_file(file).unless_gone().map(drop);
+        return stored::remove(&file).map(drop);
     }
     fs::create_dir_all(DIRECTORY)?;
-    let bytes = serde_json::to_vec(&SCHEMA.tag(&note))?;
-    fs::write(file, bytes)
+    // In place, since `remove_outdated` would remove a temporary name.
+    fs::write(file, note.to_json()?)
 }
 
 /// Removes the notes of processes that have exited.
@@ -247,7 +242,7 @@ mod tests {
             placement,
             cpus: now.into(),
         });
-        let note: Note = SCHEMA.parse(VERSION_1.as_bytes()).expect("a note");
+        let note = Note::from_json(VERSION_1.as_bytes()).expect("a note");
         tree.processes[0].threads[0].thread.flags |= PINNED;
         let origin = note.apply(&mut tree, 128);
         let thread = &tree.processes[0].threads[0];

@@ -42,6 +42,8 @@ pub struct StaleCopy {
     pub(crate) mtime: (i64, u32),
 }
 
+impl pmig_sys::stored::Stored for StaleCopy {}
+
 impl From<&StaleCopy> for filesync::Remnant {
     fn from(one: &StaleCopy) -> Self {
         Self {

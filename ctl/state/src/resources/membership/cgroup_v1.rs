@@ -52,7 +52,9 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     let is_active = cgroups_of("self")
         .iter()
         .any(|one| one.hierarchy == cgroup.hierarchy);
-    let mounts = mountinfo::of("self").unwrap_or_default().into_iter();
+    let mounts = mountinfo::of("self")
+        .map_err(|_| "the mount table cannot be read")?
+        .into_iter();
     let mut mounts = mounts.filter(|one| is_active && one.kind == "cgroup" && one.root == b"/");
     let mount = mounts.find(|one| {
         options().all(|option| one.file_system_options.iter().any(|own| own == option))

@@ -16,6 +16,7 @@ use crate::resources::mounts;
 use crate::resources::mounts::contents;
 use crate::resources::namespaces;
 use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
 use pmig_host::view;
 use pmig_host::view::NamespaceView;
 use pmig_sys::file;
@@ -242,14 +243,9 @@ fn other_names(
 
 /// Translates `path` from the mounts `theirs` to the mounts `own`.
 fn translate_path(path: &[u8], theirs: &[MountInfo], own: &[MountInfo]) -> Option<Vec<u8>> {
-    let nearest = mountinfo::holder(theirs, path)?;
-    let rest = path.strip_prefix(nearest.point.as_slice())?;
-    let [root, rest] =
-        [nearest.root.as_slice(), rest].map(|part| part.strip_prefix(b"/").unwrap_or(part));
-    let parts = [root, rest].into_iter().filter(|part| !part.is_empty());
-    let root = parts.fold(Vec::new(), |all, part| [&all[..], b"/", part].concat());
+    let (nearest, root) = mountinfo::locate(theirs, path_of(path))?;
     let file = MountInfo {
-        root: if root.is_empty() { b"/".to_vec() } else { root },
+        root: root.into_os_string().into_encoded_bytes(),
         ..nearest.clone()
     };
     host_path(&file, own)

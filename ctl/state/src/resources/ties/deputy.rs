@@ -16,6 +16,7 @@ use pmig_relay::mailbox;
 use pmig_relay::program;
 use pmig_relay::setup::DeputySetup;
 use pmig_relay::setup::Setup;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::file;
 use pmig_sys::job;
 use pmig_sys::kernel::netlink::Netlink;
@@ -38,7 +39,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long a stopped process may take to reach the module after `SIGCONT`.
 const CONTINUE_LIMIT: Duration = Duration::from_secs(5);
@@ -196,11 +196,11 @@ impl DeputyPlan {
             let hard = process::limit(self.pid, resource as u32)?.1.max(least);
             process::set_limit(self.pid, resource as u32, hard, hard)?;
         }
-        let (files, deadline) = ([program::open()?, mailbox], Instant::now() + CONTINUE_LIMIT);
+        let (files, deadline) = ([program::open()?, mailbox], Deadline::after(CONTINUE_LIMIT));
         loop {
             match kernel.deputy(session, self.pid, files, &arguments) {
                 // The deputy stops again by itself.
-                Err(error) if error.errno() == Some(libc::EAGAIN) && Instant::now() < deadline => {
+                Err(error) if error.errno() == Some(libc::EAGAIN) && !deadline.has_passed() => {
                     job::queue_signal(
                         process::pidfd_open(self.pid)?.as_fd(),
                         libc::SIGCONT,
