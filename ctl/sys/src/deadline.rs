@@ -13,7 +13,8 @@ pub struct Deadline(Instant);
 impl Deadline {
     /// Returns the one that is `limit` from now.
     pub fn after(limit: Duration) -> Self {
-        Self(Instant::now() + limit)
+        // A user's limit may be beyond what an `Instant` holds.
+        Self(Instant::now() + limit.min(Duration::from_secs(u32::MAX.into())))
     }
 
     /// Returns the time until then, or zero.
@@ -53,7 +54,7 @@ fn pauses_end_at_the_deadline() {
     while deadline.pause(Duration::from_millis(1)) {}
     assert_eq!(deadline.left(), Duration::ZERO);
     assert!(!deadline.pause(Duration::MAX));
-    assert!(Deadline::after(Duration::from_secs(600)).pause(Duration::ZERO));
+    assert!(Deadline::after(Duration::MAX).pause(Duration::ZERO));
 }
 
 #[test]
