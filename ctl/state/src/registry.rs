@@ -320,7 +320,7 @@ mod tests {
             Kind::Blocks,
             Kind::SelinuxSocket,
         ];
-        for kind in Kind::all() {
+        for kind in Kind::ALL {
             let owners = RESOURCES
                 .iter()
                 .filter(|one| one.codec().kinds.contains(&kind));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The phases of a migration, their undo actions, and fault injection points.
+//! The phases of a migration, and fault injection points.
 
 use core::fmt;
 use core::str::FromStr;
@@ -32,34 +32,6 @@ pub enum Phase {
     Postcopy,
     /// The source kills its frozen copy.
     Release,
-}
-
-/// What one side must do to undo a phase when it, or a later one, fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Undo {
-    /// Nothing was changed.
-    Nothing,
-    /// Kill the vessels and remove the namespaces.
-    KillVessels,
-    /// Resume the process on the source, unchanged.
-    Thaw,
-    /// Discard what was received or read.
-    Discard,
-    /// No undo is possible: query the peer until the outcome is known, then continue.
-    AskPeer,
-}
-
-impl Undo {
-    /// The name, in kebab-case.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Undo::Nothing => "nothing",
-            Undo::KillVessels => "kill-vessels",
-            Undo::Thaw => "thaw",
-            Undo::Discard => "discard",
-            Undo::AskPeer => "ask-peer",
-        }
-    }
 }
 
 impl Phase {
@@ -102,48 +74,12 @@ impl Phase {
         Self::ALL.into_iter().find(|phase| phase.name() == name)
     }
 
-    /// The phase after this one.
-    pub fn next(self) -> Option<Self> {
-        Self::ALL.into_iter().find(|phase| *phase > self)
-    }
-
     /// Whether the source still owns the process when this phase fails.
     pub const fn is_before_commit(self) -> bool {
         !matches!(
             self,
             Phase::Commit | Phase::Thaw | Phase::Postcopy | Phase::Release
         )
-    }
-
-    /// Returns whether this phase counts as downtime.
-    pub const fn is_downtime(self) -> bool {
-        matches!(
-            self,
-            Phase::Freeze
-                | Phase::Capture
-                | Phase::Transfer
-                | Phase::Rebuild
-                | Phase::Commit
-                | Phase::Thaw
-        )
-    }
-
-    /// Returns how `role` undoes this phase. A failed migration undoes its phases in reverse order.
-    pub const fn undo(self, role: Role) -> Undo {
-        match (self, role) {
-            (Phase::Negotiate | Phase::Admit, _) => Undo::Nothing,
-            (Phase::Prepare, Role::Destination) => Undo::KillVessels,
-            (Phase::Prepare, Role::Source) => Undo::Nothing,
-            (Phase::Precopy, _) => Undo::Discard,
-            (Phase::Freeze, Role::Source) => Undo::Thaw,
-            (Phase::Freeze, Role::Destination) => Undo::Nothing,
-            (Phase::Capture, Role::Source) => Undo::Discard,
-            (Phase::Capture, Role::Destination) => Undo::Nothing,
-            (Phase::Transfer, _) => Undo::Discard,
-            // The undo of `prepare` kills the rebuilt vessels.
-            (Phase::Rebuild, _) => Undo::Nothing,
-            (Phase::Commit | Phase::Thaw | Phase::Postcopy | Phase::Release, _) => Undo::AskPeer,
-        }
     }
 }
 

@@ -1,24 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The order of the phases, their undo actions, and the syntax of fault injection points.
+//! The order of the phases, and the syntax of fault injection points.
 
 use pmig_core::phase::Edge;
 use pmig_core::phase::Fault;
 use pmig_core::phase::FaultAction;
 use pmig_core::phase::ParseFaultError;
 use pmig_core::phase::Phase;
-use pmig_core::phase::Undo;
 use pmig_wire::netlink::Role;
 use proptest::prelude::*;
 
 #[test]
-fn phases_follow_each_other() {
-    let mut phase = Phase::ALL[0];
-    for expected in &Phase::ALL[1..] {
-        let next = phase.next().expect("not the last");
-        assert_eq!(next, *expected);
-        phase = next;
-    }
-    assert_eq!(phase.next(), None);
+fn all_phases_are_listed_in_order() {
+    assert!(Phase::ALL.is_sorted_by(|earlier, later| earlier < later));
 }
 
 #[test]
@@ -32,13 +25,8 @@ fn names_are_read_back() {
 #[test]
 fn rollback_is_possible_exactly_until_commit() {
     for phase in Phase::ALL {
-        for role in [Role::Source, Role::Destination] {
-            assert_eq!(phase.undo(role) == Undo::AskPeer, !phase.is_before_commit());
-            assert_eq!(phase.is_before_commit(), phase < Phase::Commit);
-        }
+        assert_eq!(phase.is_before_commit(), phase < Phase::Commit);
     }
-    assert_eq!(Phase::Freeze.undo(Role::Source), Undo::Thaw);
-    assert_eq!(Phase::Prepare.undo(Role::Destination), Undo::KillVessels);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! AppArmor labels of threads, open files and sockets. Anything without a record is unconfined.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -99,24 +100,24 @@ pub struct Profile {
 const _: () = assert!(size_of::<Profile>() == 36);
 payload!(Profile, Profile, tail = true);
 
-/// The mode of a profile. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Mode {
-    /// Denies violations.
-    Enforce = 1,
-    /// Only logs violations.
-    Complain = 2,
-    /// Kills the task on a violation.
-    Kill = 3,
-    /// Allows everything.
-    Unconfined = 4,
-    /// Prompts a user-space agent.
-    User = 5,
+wire_enum! {
+    /// The mode of a profile. Wire values are stable; 0 is invalid.
+    pub enum Mode: u32 {
+        /// Denies violations.
+        Enforce = 1,
+        /// Only logs violations.
+        Complain = 2,
+        /// Kills the task on a violation.
+        Kill = 3,
+        /// Allows everything.
+        Unconfined = 4,
+        /// Prompts a user-space agent.
+        User = 5,
+    }
 }
 
 impl Mode {
-    const ALL: [(Self, &'static str); 5] = [
+    const NAMES: [(Self, &'static str); 5] = [
         (Self::Enforce, "enforce"),
         (Self::Complain, "complain"),
         (Self::Kill, "kill"),
@@ -124,21 +125,15 @@ impl Mode {
         (Self::User, "user"),
     ];
 
-    /// Returns the mode with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        let mut all = Self::ALL.into_iter().map(|(mode, _)| mode);
-        all.find(|mode| *mode as u32 == number)
-    }
-
     /// Returns the mode that AppArmor calls `name`.
     pub fn from_name(name: &str) -> Option<Self> {
-        let found = Self::ALL.into_iter().find(|(_, own)| *own == name);
+        let found = Self::NAMES.into_iter().find(|(_, own)| *own == name);
         found.map(|(mode, _)| mode)
     }
 
     /// Returns AppArmor's name for the mode.
     pub fn name(self) -> &'static str {
-        let found = Self::ALL.into_iter().find(|(mode, _)| *mode == self);
+        let found = Self::NAMES.into_iter().find(|(mode, _)| *mode == self);
         found.map_or("", |(_, name)| name)
     }
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Open files, file descriptors, pipe data and file locks.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U16;
@@ -12,104 +13,65 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The kind of an open file. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u16)]
-pub enum FileKind {
-    /// A regular file.
-    Regular = 1,
-    /// A directory.
-    Directory = 2,
-    /// An anonymous pipe.
-    Pipe = 3,
-    /// A named pipe.
-    Fifo = 4,
-    /// `/dev/null`, `zero`, `full`, `random`, `urandom`: stateless character devices, reopened by path.
-    MemoryDevice = 5,
-    /// A terminal.
-    Terminal = 6,
-    /// Any other character device.
-    CharDevice = 7,
-    /// A block device.
-    BlockDevice = 8,
-    /// A socket.
-    Socket = 9,
-    /// epoll.
-    Epoll = 10,
-    /// eventfd.
-    Eventfd = 11,
-    /// signalfd.
-    Signalfd = 12,
-    /// timerfd.
-    Timerfd = 13,
-    /// inotify.
-    Inotify = 14,
-    /// fanotify.
-    Fanotify = 15,
-    /// userfaultfd.
-    Userfaultfd = 16,
-    /// io_uring.
-    IoUring = 17,
-    /// pidfd.
-    Pidfd = 18,
-    /// perf event.
-    PerfEvent = 19,
-    /// BPF object other than a map.
-    Bpf = 20,
-    /// memfd, another unnamed tmpfs file, or the shmem file of shared anonymous memory.
-    Memfd = 21,
-    /// A file of procfs, sysfs or another pseudo file system.
-    Kernel = 22,
-    /// POSIX message queue.
-    MessageQueue = 23,
-    /// Anything opened with `O_PATH`.
-    Path = 24,
-    /// Anything else.
-    Other = 25,
-    /// BPF map.
-    BpfMap = 26,
-    /// `/dev/net/tun`.
-    Tun = 27,
-    /// A pipe, terminal or socket that stays on the home node and is relayed ([`crate::ties`]). Only the agent sets it.
-    Relayed = 28,
-}
-
-impl FileKind {
-    /// Every kind, in numerical order.
-    pub const ALL: [FileKind; 28] = [
-        FileKind::Regular,
-        FileKind::Directory,
-        FileKind::Pipe,
-        FileKind::Fifo,
-        FileKind::MemoryDevice,
-        FileKind::Terminal,
-        FileKind::CharDevice,
-        FileKind::BlockDevice,
-        FileKind::Socket,
-        FileKind::Epoll,
-        FileKind::Eventfd,
-        FileKind::Signalfd,
-        FileKind::Timerfd,
-        FileKind::Inotify,
-        FileKind::Fanotify,
-        FileKind::Userfaultfd,
-        FileKind::IoUring,
-        FileKind::Pidfd,
-        FileKind::PerfEvent,
-        FileKind::Bpf,
-        FileKind::Memfd,
-        FileKind::Kernel,
-        FileKind::MessageQueue,
-        FileKind::Path,
-        FileKind::Other,
-        FileKind::BpfMap,
-        FileKind::Tun,
-        FileKind::Relayed,
-    ];
-
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| *kind as u16 == number)
+wire_enum! {
+    /// The kind of an open file. Wire values are stable; 0 is invalid.
+    pub enum FileKind: u16 {
+        /// A regular file.
+        Regular = 1,
+        /// A directory.
+        Directory = 2,
+        /// An anonymous pipe.
+        Pipe = 3,
+        /// A named pipe.
+        Fifo = 4,
+        /// `/dev/null`, `zero`, `full`, `random`, `urandom`: stateless character devices, reopened by path.
+        MemoryDevice = 5,
+        /// A terminal.
+        Terminal = 6,
+        /// Any other character device.
+        CharDevice = 7,
+        /// A block device.
+        BlockDevice = 8,
+        /// A socket.
+        Socket = 9,
+        /// epoll.
+        Epoll = 10,
+        /// eventfd.
+        Eventfd = 11,
+        /// signalfd.
+        Signalfd = 12,
+        /// timerfd.
+        Timerfd = 13,
+        /// inotify.
+        Inotify = 14,
+        /// fanotify.
+        Fanotify = 15,
+        /// userfaultfd.
+        Userfaultfd = 16,
+        /// io_uring.
+        IoUring = 17,
+        /// pidfd.
+        Pidfd = 18,
+        /// perf event.
+        PerfEvent = 19,
+        /// BPF object other than a map.
+        Bpf = 20,
+        /// memfd, another unnamed tmpfs file, or the shmem file of shared anonymous memory.
+        Memfd = 21,
+        /// A file of procfs, sysfs or another pseudo file system.
+        Kernel = 22,
+        /// POSIX message queue.
+        MessageQueue = 23,
+        /// Anything opened with `O_PATH`.
+        Path = 24,
+        /// Anything else.
+        Other = 25,
+        /// BPF map.
+        BpfMap = 26,
+        /// `/dev/net/tun`.
+        Tun = 27,
+        /// A pipe, terminal or socket that stays on the home node and is relayed ([`crate::ties`]). Only the agent sets it.
+        Relayed = 28,
     }
 }
 
@@ -261,34 +223,19 @@ pub struct PipeData {
 }
 payload!(PipeData, PipeData, tail = true);
 
-/// The kind of a file lock. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum LockKind {
-    /// A POSIX record lock, owned by the process (`F_SETLK`).
-    Process = 1,
-    /// A `flock` lock, owned by the open file.
-    Whole = 2,
-    /// An OFD lock, owned by the open file (`F_OFD_SETLK`).
-    OpenFile = 3,
-    /// An unknown kind, or a lease that is being broken.
-    Other = 4,
-    /// A lease, owned by the open file (`F_SETLEASE`).
-    Lease = 5,
-}
-
-impl LockKind {
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [
-            Self::Process,
-            Self::Whole,
-            Self::OpenFile,
-            Self::Other,
-            Self::Lease,
-        ]
-        .into_iter()
-        .find(|kind| *kind as u32 == number)
+wire_enum! {
+    /// The kind of a file lock. Wire values are stable; 0 is invalid.
+    pub enum LockKind: u32 {
+        /// A POSIX record lock, owned by the process (`F_SETLK`).
+        Process = 1,
+        /// A `flock` lock, owned by the open file.
+        Whole = 2,
+        /// An OFD lock, owned by the open file (`F_OFD_SETLK`).
+        OpenFile = 3,
+        /// An unknown kind, or a lease that is being broken.
+        Other = 4,
+        /// A lease, owned by the open file (`F_SETLEASE`).
+        Lease = 5,
     }
 }
 

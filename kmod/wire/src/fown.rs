@@ -2,6 +2,7 @@
 //! Signal-driven I/O (`F_SETOWN`, `F_SETSIG`). The agent reads and sets owners; the module only flags the open files
 //! that have one.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy_derive::FromBytes;
@@ -14,34 +15,19 @@ use zerocopy_derive::Unaligned;
 /// A bit of [`FileOwner::flags`].
 pub const OWNER_SEVERAL: u32 = 1;
 
-/// The kind of a file's owner. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Owner {
-    /// No owner, or one that has exited.
-    Nobody = 1,
-    /// A thread of the stream.
-    Thread = 2,
-    /// A process of the stream.
-    Process = 3,
-    /// A process group, whose leader is in the stream.
-    Group = 4,
-    /// An owner outside the stream.
-    Outside = 5,
-}
-
-impl Owner {
-    /// Returns the owner with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [
-            Self::Nobody,
-            Self::Thread,
-            Self::Process,
-            Self::Group,
-            Self::Outside,
-        ]
-        .into_iter()
-        .find(|owner| *owner as u32 == number)
+wire_enum! {
+    /// The kind of a file's owner. Wire values are stable; 0 is invalid.
+    pub enum Owner: u32 {
+        /// No owner, or one that has exited.
+        Nobody = 1,
+        /// A thread of the stream.
+        Thread = 2,
+        /// A process of the stream.
+        Process = 3,
+        /// A process group, whose leader is in the stream.
+        Group = 4,
+        /// An owner outside the stream.
+        Outside = 5,
     }
 }
 

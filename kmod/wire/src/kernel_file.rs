@@ -2,6 +2,7 @@
 //! Open pseudo files (procfs, sysfs, cgroupfs). The agent classifies and reopens them; the module restores the
 //! credentials with which they were opened.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -17,26 +18,17 @@ pub const KERNEL_FILE_AT_END: u32 = 1;
 /// [`KernelFile::flags`].
 pub const KERNEL_FILE_HALF_READ: u32 = 2;
 
-/// What a pseudo file describes. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Subject {
-    /// The host; it is reopened by path.
-    Host = 1,
-    /// A live thread of the stream; [`KernelFile::number`] is its TID.
-    Task = 2,
-    /// A task that is outside the stream or has exited.
-    Outside = 3,
-    /// Something that has no path on another host, or has per-open state in the kernel.
-    Other = 4,
-}
-
-impl Subject {
-    /// Returns the subject with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [Self::Host, Self::Task, Self::Outside, Self::Other]
-            .into_iter()
-            .find(|subject| *subject as u32 == number)
+wire_enum! {
+    /// What a pseudo file describes. Wire values are stable; 0 is invalid.
+    pub enum Subject: u32 {
+        /// The host; it is reopened by path.
+        Host = 1,
+        /// A live thread of the stream; [`KernelFile::number`] is its TID.
+        Task = 2,
+        /// A task that is outside the stream or has exited.
+        Outside = 3,
+        /// Something that has no path on another host, or has per-open state in the kernel.
+        Other = 4,
     }
 }
 

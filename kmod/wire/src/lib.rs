@@ -32,6 +32,8 @@
 #![cfg_attr(not(any(test, CONFIG_RUST)), no_std)]
 #![forbid(unsafe_code)]
 
+mod numbered;
+
 pub mod aio;
 pub mod apparmor;
 pub mod bpf;
@@ -48,7 +50,6 @@ pub mod inet;
 pub mod io_uring;
 pub mod kernel_file;
 pub mod landlock;
-#[doc(hidden)]
 pub mod lease;
 pub mod membership;
 pub mod mempolicy;
@@ -80,28 +81,6 @@ pub mod tun;
 pub mod unix;
 pub mod usage;
 pub mod vdso;
-
-// Released names.
-#[doc(hidden)]
-pub use apparmor as label;
-#[doc(hidden)]
-pub use cgroup as control_group;
-#[doc(hidden)]
-pub use filesync as copy;
-#[doc(hidden)]
-pub use fown as owner;
-#[doc(hidden)]
-pub use ghost_files as contents;
-#[doc(hidden)]
-pub use io_uring as ring;
-#[doc(hidden)]
-pub use mempolicy as policy;
-#[doc(hidden)]
-pub use ptrace as trace;
-#[doc(hidden)]
-pub use syslog as log;
-#[doc(hidden)]
-pub use tty as terminal;
 
 /// Version of the interface between the module and pmigctl, and of the protocol between two agents.
 ///

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! NUMA memory policies.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -66,37 +67,20 @@ pub const BALANCING: u8 = 4;
 /// Maximum size of a node mask in bytes, for the largest kernel configuration.
 pub const MAX_NODE_SET: usize = 128;
 
-/// How a policy chooses a node. The numbers are `MPOL_*` of the uapi, whose 0 is no policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum PolicyMode {
-    /// `MPOL_PREFERRED`
-    Preferred = 1,
-    /// `MPOL_BIND`
-    Bind = 2,
-    /// `MPOL_INTERLEAVE`
-    Interleave = 3,
-    /// `MPOL_LOCAL`
-    Local = 4,
-    /// `MPOL_PREFERRED_MANY`
-    PreferredMany = 5,
-    /// `MPOL_WEIGHTED_INTERLEAVE`
-    WeightedInterleave = 6,
-}
-
-impl PolicyMode {
-    /// Every mode, in numerical order.
-    pub const ALL: [PolicyMode; 6] = [
-        PolicyMode::Preferred,
-        PolicyMode::Bind,
-        PolicyMode::Interleave,
-        PolicyMode::Local,
-        PolicyMode::PreferredMany,
-        PolicyMode::WeightedInterleave,
-    ];
-
-    /// Returns the mode with this wire value.
-    pub fn from_wire(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|mode| *mode as u8 == number)
+wire_enum! {
+    /// How a policy chooses a node. The numbers are `MPOL_*` of the uapi, whose 0 is no policy.
+    pub enum PolicyMode: u8 {
+        /// `MPOL_PREFERRED`
+        Preferred = 1,
+        /// `MPOL_BIND`
+        Bind = 2,
+        /// `MPOL_INTERLEAVE`
+        Interleave = 3,
+        /// `MPOL_LOCAL`
+        Local = 4,
+        /// `MPOL_PREFERRED_MANY`
+        PreferredMany = 5,
+        /// `MPOL_WEIGHTED_INTERLEAVE`
+        WeightedInterleave = 6,
     }
 }

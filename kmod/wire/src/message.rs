@@ -50,6 +50,7 @@
 //! If a connection breaks before the outcome is known, the side in doubt asks on a new one: `Hello (query)`, `Welcome`,
 //! [`MessageKind::Query`], [`MessageKind::Answer`].
 
+use crate::numbered::wire_enum;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy_derive::FromBytes;
@@ -83,130 +84,82 @@ pub struct MessageHeader {
 }
 const _: () = assert!(size_of::<MessageHeader>() == 16);
 
-/// The kind of a message. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u16)]
-pub enum MessageKind {
-    /// Opens a connection: identifies the caller and the purpose.
-    Hello = 1,
-    /// Accepts a `Hello`.
-    Welcome = 2,
-    /// Refuses or aborts, with the reason.
-    Abort = 3,
-    /// Keepalive.
-    Ping = 4,
-    /// Requests the peer's clocks.
-    TimeRequest = 5,
-    /// Answers a `TimeRequest`.
-    TimeReply = 6,
-    /// Offers a running process. Its survey follows as [`MessageKind::Records`].
-    Offer = 7,
-    /// A piece of a record stream.
-    Records = 8,
-    /// The destination's obstacles.
-    Obstacles = 9,
-    /// Asks the destination to create the vessels.
-    Prepare = 10,
-    /// The vessels exist.
-    Prepared = 11,
-    /// The process is frozen. Its state follows as [`MessageKind::Records`].
-    Capture = 12,
-    /// All pages have been sent.
-    PagesSent = 13,
-    /// The process is rebuilt and parked.
-    Ready = 14,
-    /// The commit decision: the destination owns the process.
-    Commit = 15,
-    /// The process runs on the destination.
-    Running = 16,
-    /// The frozen copy of the source is gone.
-    Released = 17,
-    /// Asks for the outcome of a migration.
-    Query = 18,
-    /// Answers a `Query`.
-    Answer = 19,
-    /// Requests offered files. The blocks that the destination has follow as [`MessageKind::Records`].
-    Wanted = 24,
-    /// From the destination: post-copy is complete.
-    Supplied = 25,
-    /// Asks to join the cluster.
-    JoinRequest = 26,
-    /// Accepts a `JoinRequest`.
-    JoinReply = 27,
-    /// A request from pmigctl to its agent.
-    Request = 32,
-    /// Progress of a request.
-    Progress = 33,
-    /// The result of a request.
-    Reply = 34,
-    /// From the destination: the outcome of pre-copy.
-    Precopied = 35,
-    /// The destination has settled the arrival.
-    Settled = 36,
-    /// Requests the destination's local accounts.
-    AccountsRequest = 37,
-    /// Answers an `AccountsRequest`.
-    Accounts = 38,
-    /// How much the source may pre-copy while the destination prepares.
-    HeadStart = 39,
-    /// Asks the destination to stage the replicas of a workload's data.
-    StageData = 40,
-    /// Answers a `StageData`.
-    DataStaged = 41,
-    /// Asks the destination to put the replicas at their paths.
-    PlaceData = 42,
-    /// Answers a `PlaceData`.
-    DataPlaced = 43,
-    /// Requests a part of a private copy or of a container image. It follows as [`MessageKind::Records`].
-    Fetch = 44,
-    /// Answers a `Fetch` in the same way.
-    Fetched = 45,
-}
-
-impl MessageKind {
-    /// Every kind, in numerical order.
-    pub const ALL: [MessageKind; 37] = [
-        MessageKind::Hello,
-        MessageKind::Welcome,
-        MessageKind::Abort,
-        MessageKind::Ping,
-        MessageKind::TimeRequest,
-        MessageKind::TimeReply,
-        MessageKind::Offer,
-        MessageKind::Records,
-        MessageKind::Obstacles,
-        MessageKind::Prepare,
-        MessageKind::Prepared,
-        MessageKind::Capture,
-        MessageKind::PagesSent,
-        MessageKind::Ready,
-        MessageKind::Commit,
-        MessageKind::Running,
-        MessageKind::Released,
-        MessageKind::Query,
-        MessageKind::Answer,
-        MessageKind::Wanted,
-        MessageKind::Supplied,
-        MessageKind::JoinRequest,
-        MessageKind::JoinReply,
-        MessageKind::Request,
-        MessageKind::Progress,
-        MessageKind::Reply,
-        MessageKind::Precopied,
-        MessageKind::Settled,
-        MessageKind::AccountsRequest,
-        MessageKind::Accounts,
-        MessageKind::HeadStart,
-        MessageKind::StageData,
-        MessageKind::DataStaged,
-        MessageKind::PlaceData,
-        MessageKind::DataPlaced,
-        MessageKind::Fetch,
-        MessageKind::Fetched,
-    ];
-
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| *kind as u16 == number)
+wire_enum! {
+    /// The kind of a message. Wire values are stable; 0 is invalid.
+    pub enum MessageKind: u16 {
+        /// Opens a connection: identifies the caller and the purpose.
+        Hello = 1,
+        /// Accepts a `Hello`.
+        Welcome = 2,
+        /// Refuses or aborts, with the reason.
+        Abort = 3,
+        /// Keepalive.
+        Ping = 4,
+        /// Requests the peer's clocks.
+        TimeRequest = 5,
+        /// Answers a `TimeRequest`.
+        TimeReply = 6,
+        /// Offers a running process. Its survey follows as [`MessageKind::Records`].
+        Offer = 7,
+        /// A piece of a record stream.
+        Records = 8,
+        /// The destination's obstacles.
+        Obstacles = 9,
+        /// Asks the destination to create the vessels.
+        Prepare = 10,
+        /// The vessels exist.
+        Prepared = 11,
+        /// The process is frozen. Its state follows as [`MessageKind::Records`].
+        Capture = 12,
+        /// All pages have been sent.
+        PagesSent = 13,
+        /// The process is rebuilt and parked.
+        Ready = 14,
+        /// The commit decision: the destination owns the process.
+        Commit = 15,
+        /// The process runs on the destination.
+        Running = 16,
+        /// The frozen copy of the source is gone.
+        Released = 17,
+        /// Asks for the outcome of a migration.
+        Query = 18,
+        /// Answers a `Query`.
+        Answer = 19,
+        /// Requests offered files. The blocks that the destination has follow as [`MessageKind::Records`].
+        Wanted = 24,
+        /// From the destination: post-copy is complete.
+        Supplied = 25,
+        /// Asks to join the cluster.
+        JoinRequest = 26,
+        /// Accepts a `JoinRequest`.
+        JoinReply = 27,
+        /// A request from pmigctl to its agent.
+        Request = 32,
+        /// Progress of a request.
+        Progress = 33,
+        /// The result of a request.
+        Reply = 34,
+        /// From the destination: the outcome of pre-copy.
+        Precopied = 35,
+        /// The destination has settled the arrival.
+        Settled = 36,
+        /// Requests the destination's local accounts.
+        AccountsRequest = 37,
+        /// Answers an `AccountsRequest`.
+        Accounts = 38,
+        /// How much the source may pre-copy while the destination prepares.
+        HeadStart = 39,
+        /// Asks the destination to stage the replicas of a workload's data.
+        StageData = 40,
+        /// Answers a `StageData`.
+        DataStaged = 41,
+        /// Asks the destination to put the replicas at their paths.
+        PlaceData = 42,
+        /// Answers a `PlaceData`.
+        DataPlaced = 43,
+        /// Requests a part of a private copy or of a container image. It follows as [`MessageKind::Records`].
+        Fetch = 44,
+        /// Answers a `Fetch` in the same way.
+        Fetched = 45,
     }
 }

@@ -4,6 +4,7 @@
 //! A namespace is described by its differences from the host's mounts, because each host has its own version of those.
 //! The root always comes first, and each mount follows its parent.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
@@ -14,65 +15,44 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// The source of a mount. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum MountSource {
-    /// The host's mount at the same path, with other flags.
-    Host = 1,
-    /// A bind mount of a host file or directory; the tail ends with its path.
-    Bind = 2,
-    /// A tmpfs with [`MountNode`]s and files; the tail ends with its options.
-    Memory = 3,
-    /// A procfs; the tail ends with its options.
-    Proc = 4,
-    /// No mount, although the host has one there.
-    Nothing = 5,
-    /// A mount that cannot be recreated; the tail ends with a description.
-    Other = 6,
-    /// A bind mount from an earlier mount of this namespace; the tail ends with its path.
-    Own = 7,
-    /// The mqueue file system of the tree's IPC namespace.
-    Queues = 8,
-    /// A sysfs for the tree's network namespace.
-    Sys = 9,
-    /// The directory of the tree's cgroup.
-    Groups = 10,
-    /// A private devpts instance; the tail ends with its options.
-    Terminals = 11,
-    /// A procfs of a nested PID namespace; the tail ends with the PID of that namespace's init, a comma, and the
-    /// options.
-    Processes = 12,
-    /// An overlayfs. Its upper layer is in [`MountNode`]s and files; the tail ends with the host paths of the lower
-    /// layers, topmost first, separated by colons.
-    Overlay = 13,
+wire_enum! {
+    /// The source of a mount. Wire values are stable; 0 is invalid.
+    pub enum MountSource: u32 {
+        /// The host's mount at the same path, with other flags.
+        Host = 1,
+        /// A bind mount of a host file or directory; the tail ends with its path.
+        Bind = 2,
+        /// A tmpfs with [`MountNode`]s and files; the tail ends with its options.
+        Memory = 3,
+        /// A procfs; the tail ends with its options.
+        Proc = 4,
+        /// No mount, although the host has one there.
+        Nothing = 5,
+        /// A mount that cannot be recreated; the tail ends with a description.
+        Other = 6,
+        /// A bind mount from an earlier mount of this namespace; the tail ends with its path.
+        Own = 7,
+        /// The mqueue file system of the tree's IPC namespace.
+        Queues = 8,
+        /// A sysfs for the tree's network namespace.
+        Sys = 9,
+        /// The directory of the tree's cgroup.
+        Groups = 10,
+        /// A private devpts instance; the tail ends with its options.
+        Terminals = 11,
+        /// A procfs of a nested PID namespace; the tail ends with the PID of that namespace's init, a comma, and the
+        /// options.
+        Processes = 12,
+        /// An overlayfs. Its upper layer is in [`MountNode`]s and files; the tail ends with the host paths of the lower
+        /// layers, topmost first, separated by colons.
+        Overlay = 13,
+    }
 }
 
 impl MountSource {
     /// Returns whether files written there are private to the processes, and so migrate with them.
     pub fn has_own_files(self) -> bool {
         matches!(self, Self::Memory | Self::Overlay)
-    }
-
-    /// Returns the source with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [
-            Self::Host,
-            Self::Bind,
-            Self::Memory,
-            Self::Proc,
-            Self::Nothing,
-            Self::Other,
-            Self::Own,
-            Self::Queues,
-            Self::Sys,
-            Self::Groups,
-            Self::Terminals,
-            Self::Processes,
-            Self::Overlay,
-        ]
-        .into_iter()
-        .find(|source| *source as u32 == number)
     }
 }
 

@@ -2,6 +2,7 @@
 //! POSIX message queues: attributes, queued messages and notification. The module captures them; the agent recreates
 //! them.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -69,24 +70,15 @@ payload!(
     reserved = reserved
 );
 
-/// The `sigev_notify` of `mq_notify(3)`. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum NotificationKind {
-    /// `SIGEV_SIGNAL`
-    Signal = 1,
-    /// `SIGEV_NONE`: no notification, but no other process can register.
-    Nothing = 2,
-    /// `SIGEV_THREAD`, or an unknown kind.
-    Other = 3,
-}
-
-impl NotificationKind {
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [Self::Signal, Self::Nothing, Self::Other]
-            .into_iter()
-            .find(|kind| *kind as u32 == number)
+wire_enum! {
+    /// The `sigev_notify` of `mq_notify(3)`. Wire values are stable; 0 is invalid.
+    pub enum NotificationKind: u32 {
+        /// `SIGEV_SIGNAL`
+        Signal = 1,
+        /// `SIGEV_NONE`: no notification, but no other process can register.
+        Nothing = 2,
+        /// `SIGEV_THREAD`, or an unknown kind.
+        Other = 3,
     }
 }
 

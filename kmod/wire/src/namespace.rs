@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Namespaces that all processes of a stream share and that are not the host's. The agents capture and recreate them.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
@@ -36,24 +37,15 @@ pub struct Boot {
 const _: () = assert!(size_of::<Boot>() == 36);
 payload!(Boot, Boot);
 
-/// A kind of namespace that is recreated. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum NamespaceKind {
-    /// An IPC namespace.
-    Ipc = 1,
-    /// A network namespace. Its record precedes those of its devices.
-    Network = 2,
-    /// A cgroup namespace, rooted at the cgroup of the processes.
-    Cgroup = 3,
-}
-
-impl NamespaceKind {
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [Self::Ipc, Self::Network, Self::Cgroup]
-            .into_iter()
-            .find(|kind| *kind as u32 == number)
+wire_enum! {
+    /// A kind of namespace that is recreated. Wire values are stable; 0 is invalid.
+    pub enum NamespaceKind: u32 {
+        /// An IPC namespace.
+        Ipc = 1,
+        /// A network namespace. Its record precedes those of its devices.
+        Network = 2,
+        /// A cgroup namespace, rooted at the cgroup of the processes.
+        Cgroup = 3,
     }
 }
 

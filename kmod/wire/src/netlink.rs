@@ -7,6 +7,8 @@
 //! thaws its tasks and a destination session kills its vessels. A committed session instead waits for another socket to
 //! adopt it.
 
+use crate::numbered::wire_enum;
+
 /// Name of the family.
 pub const FAMILY: &str = "pmig";
 /// Version of the family.
@@ -22,164 +24,116 @@ pub const MAX_REQUEUED: usize = 60 << 10;
 /// In the reply to [`Command::Demand`]: a task waits, as in `poll`, without having said for how many bytes.
 pub const ANY_BYTES: u64 = u64::MAX;
 
-/// The requests. `dump` means that the request is made with `NLM_F_DUMP` and answered by several messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum Command {
-    /// Returns the module's versions. Reply: `Abi`, `ModuleVersion`, `Release`, `Harvested`.
-    Hello = 1,
-    /// Dump. Describes the running processes `Pids` without disturbing them. Reply: `Records`, several. Processes that
-    /// have exited are skipped; the first must exist.
-    Survey = 2,
-    /// Creates a session. Request: `Role`, `Migration`. Reply: `Session`.
-    SessionNew = 3,
-    /// Ends `Session`. Before the commit: as if the owner had closed its socket. Committed: refused while tasks are
-    /// parked. In post-copy: releases the files that it keeps.
-    SessionEnd = 4,
-    /// Freezes all threads of `Pids` into `Session`. Request: also `DeadlineMs`. Reply: `Threads`. A vessel must first
-    /// be registered by `Vessel`. Processes that have exited or that the session has already frozen are skipped. On
-    /// failure none of them stays frozen, and the extack names the thread.
-    Freeze = 5,
-    /// Resumes all tasks of `Session`: on the source unchanged, on the destination as the restored process, after
-    /// unmapping the stub. The session ends, unless it keeps files.
-    Thaw = 6,
-    /// Dump. Captures the frozen processes of `Session` in the order of `Pids`, which must list all of them. Reply:
-    /// `Records`, several.
-    Capture = 7,
-    /// Sends the pages in `Ranges` of `Pid` of `Session` on the connected socket `Socket`. Reply: `Pages`, `ZeroPages`,
-    /// `Bytes`. The flag `Last` also ends the stream. On the source the process may be running; zero pages are then
-    /// sent too, because an earlier round may have sent other contents. This and `ReceivePages` may come from a socket
-    /// other than the owner, so that streams can run in parallel.
-    SendPages = 8,
-    /// Receives pages for the vessel `Pid` of `Session` from the connected socket `Socket` until the stream ends.
-    /// With `Pages` it fails when the session has received more than that over all its streams. Reply: `Pages`, `Bytes`.
-    ReceivePages = 9,
-    /// Applies `Records` to the frozen vessel `Pid` of `Session`: threads, registers, restart blocks, pending signals.
-    /// With `Socket` instead, in a session of either role: takes the [`crate::file::FileLock`] in `Ranges` through that file,
-    /// although another owner holds it. A POSIX lock becomes that of `Pid`. `Control` is a new memfd.
-    Restore = 10,
-    /// The point of no return: `Session` outlives its owner from here on.
-    Commit = 11,
-    /// Kills all tasks of `Session` and ends it.
-    Kill = 12,
-    /// Dump. Lists the sessions: `Session`, `Role`, `State`, `Migration`, `Pid`, `Threads`, `Owned`.
-    Status = 13,
-    /// Probes a restart block: learns the kernel's restart function from the frozen process `Pid` of `Session`, which
-    /// is blocked in a system call of the kind `Kind` ([`crate::thread::RestartKind`]).
-    Harvest = 14,
-    /// Multicast. The state of a session has changed: `Session`, `Migration`, `Pid` (0 for none), `State`.
-    Event = 15,
-    /// Registers the process `Pid` as a vessel of the destination `Session`: until it is thawed, it dies with the
-    /// session. Request: also `StubStart` and `StubEnd`, the range that receives no pages and is unmapped at the thaw.
-    Vessel = 16,
-    /// Makes this socket the owner of a committed `Session` that has none.
-    Adopt = 17,
-    /// Drops packets to and from `Addresses` until `Session` ends, so that nothing answers for connections that are
-    /// being migrated.
-    Hold = 18,
-    /// Restores `Socket` from `Records`: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for a
-    /// socket in repair mode, or queued [`crate::inet::Datagram`]s, or an [`crate::inet::InetShutdown`], which later
-    /// requests repeat with one [`crate::inet::TcpData`] each. The socket is usable after the thaw of `Session`.
-    Socket = 19,
-    /// Announces the addresses of `Interface` to its neighbours.
-    Announce = 20,
-    /// Makes threads of the vessels of `Session` share the resources of other threads, as the [`crate::thread::Apart`]
-    /// in `Records` specify. The threads run before and after, and nothing in the session is frozen yet.
-    Share = 21,
-    /// Creates a userfaultfd for the memory of the frozen process `Pid` of `Session` through `Socket`, an open
-    /// `/dev/userfaultfd`. Reply: `Socket`, a file descriptor of the caller; the process gets none. With
-    /// [`crate::pages::tracker::NO_DEVICE`] it creates a write tracker instead.
-    Watch = 22,
-    /// Holds a reference to the open file `Socket` until `Session` ends, because post-copy serves the running processes
-    /// through it. Reply: `Kind`, its index among the files that the session keeps.
-    Keep = 23,
-    /// Returns the file that `Session` keeps at index `Kind`. Reply: `Socket`, a file descriptor.
-    Kept = 24,
-    /// Returns the open file at index `Kind` among those in flight in the unix socket `Socket` or in its pending
-    /// connections. The message stays queued. Reply: `Socket`, a file descriptor.
-    /// With `Pid` instead: returns the open file of its mapping that starts at the address `Bytes`.
-    InFlight = 25,
-    /// As `Kill`, but the process `Pid` of the committed source `Session` executes `Program` with `Arguments` instead
-    /// of dying. It has all signals blocked, no seccomp filter, and `Socket` at the fd that [`DEPUTY_VARIABLE`] names.
-    /// Fails with `EAGAIN` while job control keeps it stopped.
-    Deputy = 26,
-    /// Leaves the IP socket `Socket` on this host: later captures of `Session` describe it as a survey does, and it is
-    /// neither paused nor silenced.
-    Stay = 27,
-    /// Tells whether a task waits for input on the pipe, terminal or socket `Socket`. Reply: `Bytes`, the count of a
-    /// blocked `read`, [`ANY_BYTES`] if that is unknown, or 0 if none waits or input is queued.
-    Demand = 28,
-    /// Makes the deputy `Pid` the first vessel of the new destination `Session`. It executes `VesselProgram` with the
-    /// caller's credentials but its own real UID, and with `Control` where `Deputy` has `Socket`. Request: also
-    /// `StubStart` and `StubEnd`. If the session kills its vessels, this one gets its credentials back, and executes
-    /// `Program` with `Arguments` and `Socket` as after `Deputy`. Without `Program`, `Pid` is the placeholder init of a
-    /// container instead. It gets all of the caller's credentials, and is killed like any vessel.
-    Recall = 29,
-    /// After `Recall`: has the thaw of `Session` put the bytes in `Records` before what is queued in `Socket`, a pipe or a
-    /// connected unix or TCP socket. With `Last` they go behind the contents of a pipe. Consecutive requests for one
-    /// file keep their order, and each is one message. No running process may read the socket.
-    Requeue = 30,
-    /// Moves the new TCP connection `Socket`, which nobody else uses, into the accept queue of `Listener`. They may be in
-    /// different network namespaces. `Socket` is an unconnected socket afterwards.
-    Enqueue = 31,
-    /// Gives the mm of `Pid`, a vessel of the destination session `Session`, to the new vessel `Tid`, and kills `Pid`. Each
-    /// must have one thread, and the mm must have the stub of `Tid`.
-    GiveMm = 32,
-    /// Creates a [`crate::pages::shmem`] tracker, or with `Kind` the lease set of a file server. The reply has its file descriptor as `Socket`.
-    TrackShmem = 33,
-    /// Makes the next `timer_create` of the process `Pid` try `TimerId` first, for kernels without
-    /// `PR_TIMER_CREATE_RESTORE_IDS`.
-    NextTimerId = 34,
-    /// As `Recall` without `Program`, for a placeholder that an unprivileged user controls. It first gets the mm of the
-    /// process `Tid`, which is killed. Fails with `EPERM` if it is traced, has used io_uring, or shares anything.
-    Convert = 35,
-}
-
-impl Command {
-    /// Every command, in numerical order.
-    pub const ALL: [Command; 35] = [
-        Command::Hello,
-        Command::Survey,
-        Command::SessionNew,
-        Command::SessionEnd,
-        Command::Freeze,
-        Command::Thaw,
-        Command::Capture,
-        Command::SendPages,
-        Command::ReceivePages,
-        Command::Restore,
-        Command::Commit,
-        Command::Kill,
-        Command::Status,
-        Command::Harvest,
-        Command::Event,
-        Command::Vessel,
-        Command::Adopt,
-        Command::Hold,
-        Command::Socket,
-        Command::Announce,
-        Command::Share,
-        Command::Watch,
-        Command::Keep,
-        Command::Kept,
-        Command::InFlight,
-        Command::Deputy,
-        Command::Stay,
-        Command::Demand,
-        Command::Recall,
-        Command::Requeue,
-        Command::Enqueue,
-        Command::GiveMm,
-        Command::TrackShmem,
-        Command::NextTimerId,
-        Command::Convert,
-    ];
-
-    /// Returns the command with this wire value.
-    pub fn from_wire(number: u8) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|command| *command as u8 == number)
+wire_enum! {
+    /// The requests. `dump` means that the request is made with `NLM_F_DUMP` and answered by several messages.
+    pub enum Command: u8 {
+        /// Returns the module's versions. Reply: `Abi`, `ModuleVersion`, `Release`, `Harvested`.
+        Hello = 1,
+        /// Dump. Describes the running processes `Pids` without disturbing them. Reply: `Records`, several. Processes that
+        /// have exited are skipped; the first must exist.
+        Survey = 2,
+        /// Creates a session. Request: `Role`, `Migration`. Reply: `Session`.
+        SessionNew = 3,
+        /// Ends `Session`. Before the commit: as if the owner had closed its socket. Committed: refused while tasks are
+        /// parked. In post-copy: releases the files that it keeps.
+        SessionEnd = 4,
+        /// Freezes all threads of `Pids` into `Session`. Request: also `DeadlineMs`. Reply: `Threads`. A vessel must first
+        /// be registered by `Vessel`. Processes that have exited or that the session has already frozen are skipped. On
+        /// failure none of them stays frozen, and the extack names the thread.
+        Freeze = 5,
+        /// Resumes all tasks of `Session`: on the source unchanged, on the destination as the restored process, after
+        /// unmapping the stub. The session ends, unless it keeps files.
+        Thaw = 6,
+        /// Dump. Captures the frozen processes of `Session` in the order of `Pids`, which must list all of them. Reply:
+        /// `Records`, several.
+        Capture = 7,
+        /// Sends the pages in `Ranges` of `Pid` of `Session` on the connected socket `Socket`. Reply: `Pages`, `ZeroPages`,
+        /// `Bytes`. The flag `Last` also ends the stream. On the source the process may be running; zero pages are then
+        /// sent too, because an earlier round may have sent other contents. This and `ReceivePages` may come from a socket
+        /// other than the owner, so that streams can run in parallel.
+        SendPages = 8,
+        /// Receives pages for the vessel `Pid` of `Session` from the connected socket `Socket` until the stream ends.
+        /// With `Pages` it fails when the session has received more than that over all its streams. Reply: `Pages`, `Bytes`.
+        ReceivePages = 9,
+        /// Applies `Records` to the frozen vessel `Pid` of `Session`: threads, registers, restart blocks, pending signals.
+        /// With `Socket` instead, in a session of either role: takes the [`crate::file::FileLock`] in `Ranges` through that file,
+        /// although another owner holds it. A POSIX lock becomes that of `Pid`. `Control` is a new memfd.
+        Restore = 10,
+        /// The point of no return: `Session` outlives its owner from here on.
+        Commit = 11,
+        /// Kills all tasks of `Session` and ends it.
+        Kill = 12,
+        /// Dump. Lists the sessions: `Session`, `Role`, `State`, `Migration`, `Pid`, `Threads`, `Owned`.
+        Status = 13,
+        /// Probes a restart block: learns the kernel's restart function from the frozen process `Pid` of `Session`, which
+        /// is blocked in a system call of the kind `Kind` ([`crate::thread::RestartKind`]).
+        Harvest = 14,
+        /// Multicast. The state of a session has changed: `Session`, `Migration`, `Pid` (0 for none), `State`.
+        Event = 15,
+        /// Registers the process `Pid` as a vessel of the destination `Session`: until it is thawed, it dies with the
+        /// session. Request: also `StubStart` and `StubEnd`, the range that receives no pages and is unmapped at the thaw.
+        Vessel = 16,
+        /// Makes this socket the owner of a committed `Session` that has none.
+        Adopt = 17,
+        /// Drops packets to and from `Addresses` until `Session` ends, so that nothing answers for connections that are
+        /// being migrated.
+        Hold = 18,
+        /// Restores `Socket` from `Records`: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for a
+        /// socket in repair mode, or queued [`crate::inet::Datagram`]s, or an [`crate::inet::InetShutdown`], which later
+        /// requests repeat with one [`crate::inet::TcpData`] each. The socket is usable after the thaw of `Session`.
+        Socket = 19,
+        /// Announces the addresses of `Interface` to its neighbours.
+        Announce = 20,
+        /// Makes threads of the vessels of `Session` share the resources of other threads, as the [`crate::thread::Apart`]
+        /// in `Records` specify. The threads run before and after, and nothing in the session is frozen yet.
+        Share = 21,
+        /// Creates a userfaultfd for the memory of the frozen process `Pid` of `Session` through `Socket`, an open
+        /// `/dev/userfaultfd`. Reply: `Socket`, a file descriptor of the caller; the process gets none. With
+        /// [`crate::pages::tracker::NO_DEVICE`] it creates a write tracker instead.
+        Watch = 22,
+        /// Holds a reference to the open file `Socket` until `Session` ends, because post-copy serves the running processes
+        /// through it. Reply: `Kind`, its index among the files that the session keeps.
+        Keep = 23,
+        /// Returns the file that `Session` keeps at index `Kind`. Reply: `Socket`, a file descriptor.
+        Kept = 24,
+        /// Returns the open file at index `Kind` among those in flight in the unix socket `Socket` or in its pending
+        /// connections. The message stays queued. Reply: `Socket`, a file descriptor.
+        /// With `Pid` instead: returns the open file of its mapping that starts at the address `Bytes`.
+        InFlight = 25,
+        /// As `Kill`, but the process `Pid` of the committed source `Session` executes `Program` with `Arguments` instead
+        /// of dying. It has all signals blocked, no seccomp filter, and `Socket` at the fd that [`DEPUTY_VARIABLE`] names.
+        /// Fails with `EAGAIN` while job control keeps it stopped.
+        Deputy = 26,
+        /// Leaves the IP socket `Socket` on this host: later captures of `Session` describe it as a survey does, and it is
+        /// neither paused nor silenced.
+        Stay = 27,
+        /// Tells whether a task waits for input on the pipe, terminal or socket `Socket`. Reply: `Bytes`, the count of a
+        /// blocked `read`, [`ANY_BYTES`] if that is unknown, or 0 if none waits or input is queued.
+        Demand = 28,
+        /// Makes the deputy `Pid` the first vessel of the new destination `Session`. It executes `VesselProgram` with the
+        /// caller's credentials but its own real UID, and with `Control` where `Deputy` has `Socket`. Request: also
+        /// `StubStart` and `StubEnd`. If the session kills its vessels, this one gets its credentials back, and executes
+        /// `Program` with `Arguments` and `Socket` as after `Deputy`. Without `Program`, `Pid` is the placeholder init of a
+        /// container instead. It gets all of the caller's credentials, and is killed like any vessel.
+        Recall = 29,
+        /// After `Recall`: has the thaw of `Session` put the bytes in `Records` before what is queued in `Socket`, a pipe or a
+        /// connected unix or TCP socket. With `Last` they go behind the contents of a pipe. Consecutive requests for one
+        /// file keep their order, and each is one message. No running process may read the socket.
+        Requeue = 30,
+        /// Moves the new TCP connection `Socket`, which nobody else uses, into the accept queue of `Listener`. They may be in
+        /// different network namespaces. `Socket` is an unconnected socket afterwards.
+        Enqueue = 31,
+        /// Gives the mm of `Pid`, a vessel of the destination session `Session`, to the new vessel `Tid`, and kills `Pid`. Each
+        /// must have one thread, and the mm must have the stub of `Tid`.
+        GiveMm = 32,
+        /// Creates a [`crate::pages::shmem`] tracker, or with `Kind` the lease set of a file server. The reply has its file descriptor as `Socket`.
+        TrackShmem = 33,
+        /// Makes the next `timer_create` of the process `Pid` try `TimerId` first, for kernels without
+        /// `PR_TIMER_CREATE_RESTORE_IDS`.
+        NextTimerId = 34,
+        /// As `Recall` without `Program`, for a placeholder that an unprivileged user controls. It first gets the mm of the
+        /// process `Tid`, which is killed. Fails with `EPERM` if it is traced, has used io_uring, or shares anything.
+        Convert = 35,
     }
 }
 
@@ -258,53 +212,28 @@ impl Attribute {
     pub const MAX: u16 = Attribute::TimerId as u16;
 }
 
-/// Which side of a migration a session is. 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum Role {
-    /// The process leaves this host.
-    Source = 1,
-    /// Vessels on this host become the process.
-    Destination = 2,
-}
-
-impl SessionState {
-    /// Returns the state with this wire value.
-    pub fn from_wire(number: u8) -> Option<Self> {
-        const ALL: [SessionState; 5] = [
-            SessionState::Open,
-            SessionState::Frozen,
-            SessionState::Committed,
-            SessionState::Ended,
-            SessionState::Supplied,
-        ];
-        ALL.into_iter().find(|state| *state as u8 == number)
+wire_enum! {
+    /// Which side of a migration a session is. 0 is invalid.
+    pub enum Role: u8 {
+        /// The process leaves this host.
+        Source = 1,
+        /// Vessels on this host become the process.
+        Destination = 2,
     }
 }
 
-impl Role {
-    /// Returns the role with this wire value.
-    pub fn from_wire(number: u8) -> Option<Self> {
-        match number {
-            1 => Some(Role::Source),
-            2 => Some(Role::Destination),
-            _ => None,
-        }
+wire_enum! {
+    /// The state of a session. 0 is invalid.
+    pub enum SessionState: u8 {
+        /// Nothing is frozen.
+        Open = 1,
+        /// Tasks are parked. If the owner closes its socket, they are thawed (source) or killed (destination).
+        Frozen = 2,
+        /// Tasks stay parked until they are thawed or killed by request, even without an owner.
+        Committed = 3,
+        /// The session has ended.
+        Ended = 4,
+        /// Post-copy: the tasks run, and missing pages arrive through files that the session keeps, even without an owner.
+        Supplied = 5,
     }
-}
-
-/// The state of a session. 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum SessionState {
-    /// Nothing is frozen.
-    Open = 1,
-    /// Tasks are parked. If the owner closes its socket, they are thawed (source) or killed (destination).
-    Frozen = 2,
-    /// Tasks stay parked until they are thawed or killed by request, even without an owner.
-    Committed = 3,
-    /// The session has ended.
-    Ended = 4,
-    /// Post-copy: the tasks run, and missing pages arrive through files that the session keeps, even without an owner.
-    Supplied = 5,
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! pidfds. The agent captures and recreates them; the module only lists them.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
@@ -17,24 +18,15 @@ pub const PIDFD_AUTOKILL: u32 = 2;
 /// Carries core dump information of its process. A bit of [`Pidfd::flags`].
 pub const PIDFD_CORE_DUMP: u32 = 4;
 
-/// What a pidfd refers to. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Target {
-    /// A live task or zombie of the stream; [`Pidfd::number`] is its TID.
-    Task = 1,
-    /// A reaped task; [`Pidfd::number`] is its wait status.
-    Gone = 2,
-    /// A task outside the stream.
-    Outside = 3,
-}
-
-impl Target {
-    /// Returns the target with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [Self::Task, Self::Gone, Self::Outside]
-            .into_iter()
-            .find(|target| *target as u32 == number)
+wire_enum! {
+    /// What a pidfd refers to. Wire values are stable; 0 is invalid.
+    pub enum Target: u32 {
+        /// A live task or zombie of the stream; [`Pidfd::number`] is its TID.
+        Task = 1,
+        /// A reaped task; [`Pidfd::number`] is its wait status.
+        Gone = 2,
+        /// A task outside the stream.
+        Outside = 3,
     }
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! ptrace: tracees, their tracers and their ptrace-stops.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use crate::signal::SIGINFO_SIZE;
 use zerocopy::little_endian::U32;
@@ -34,40 +35,23 @@ pub const OPTION_SUSPEND_SECCOMP: u32 = 1 << 21;
 /// `PTRACE_O_SUSPEND_SECCOMP`.
 pub const OPTIONS: u32 = 0xff | 1 << 20 | OPTION_SUSPEND_SECCOMP;
 
-/// The ptrace-stop of a thread. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Stop {
-    /// Not stopped.
-    Running = 1,
-    /// Syscall-enter-stop.
-    Entry = 2,
-    /// Syscall-exit-stop.
-    Exit = 3,
-    /// Signal-delivery-stop: see [`Trace::siginfo`].
-    Signal = 4,
-    /// In or about to enter a stop that cannot be restored: a `PTRACE_EVENT` stop (`fork`, `exec` …).
-    Other = 5,
-    /// Group-stop, or the stop of `PTRACE_INTERRUPT`.
-    Trap = 6,
-    /// `PTRACE_EVENT_SECCOMP` stop.
-    Seccomp = 7,
-}
-
-impl Stop {
-    /// Returns the stop with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [
-            Self::Running,
-            Self::Entry,
-            Self::Exit,
-            Self::Signal,
-            Self::Other,
-            Self::Trap,
-            Self::Seccomp,
-        ]
-        .into_iter()
-        .find(|stop| *stop as u32 == number)
+wire_enum! {
+    /// The ptrace-stop of a thread. Wire values are stable; 0 is invalid.
+    pub enum Stop: u32 {
+        /// Not stopped.
+        Running = 1,
+        /// Syscall-enter-stop.
+        Entry = 2,
+        /// Syscall-exit-stop.
+        Exit = 3,
+        /// Signal-delivery-stop: see [`Trace::siginfo`].
+        Signal = 4,
+        /// In or about to enter a stop that cannot be restored: a `PTRACE_EVENT` stop (`fork`, `exec` …).
+        Other = 5,
+        /// Group-stop, or the stop of `PTRACE_INTERRUPT`.
+        Trap = 6,
+        /// `PTRACE_EVENT_SECCOMP` stop.
+        Seccomp = 7,
     }
 }
 

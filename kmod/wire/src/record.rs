@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Record framing, with its writer and reader.
 
+use crate::numbered::wire_enum;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::FromBytes;
@@ -42,503 +43,321 @@ pub struct RecordHeader {
 }
 const _: () = assert!(size_of::<RecordHeader>() == 8);
 
-/// The kinds of records. The discriminant is the number on the wire and never changes its meaning.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u16)]
-#[non_exhaustive]
-pub enum Kind {
-    /// [`crate::process::Process`]
-    Process = 1,
-    /// [`crate::process::Limits`]
-    Limits = 2,
-    /// [`crate::process::Clocks`]
-    Clocks = 3,
-    /// [`crate::process::Namespaces`]
-    Namespaces = 4,
-    /// [`crate::process::Sharing`]
-    Sharing = 5,
-    /// [`crate::process::Zombie`]
-    Zombie = 6,
-    /// [`crate::usage::ProcessUsage`]
-    ProcessUsage = 7,
-    /// [`crate::mm::Memory`]
-    Memory = 8,
-    /// [`crate::mm::Vma`]
-    Vma = 9,
-    /// [`crate::mm::Inherited`]
-    Inherited = 10,
-    /// [`crate::mm::GuardRegion`]
-    GuardRegion = 11,
-    /// [`crate::mm::ProtectionKeys`]
-    ProtectionKeys = 12,
-    /// [`crate::mempolicy::MemoryPolicy`]
-    MemoryPolicy = 13,
-    /// [`crate::file::File`]
-    File = 16,
-    /// [`crate::file::Descriptor`]
-    Descriptor = 17,
-    /// [`crate::file::PipeData`]
-    PipeData = 18,
-    /// [`crate::event::Eventfd`]
-    Eventfd = 19,
-    /// [`crate::event::Signalfd`]
-    Signalfd = 20,
-    /// [`crate::event::Timerfd`]
-    Timerfd = 21,
-    /// [`crate::event::EpollEntry`]
-    EpollEntry = 22,
-    /// [`crate::file::FileLock`]
-    FileLock = 23,
-    /// [`crate::thread::Thread`]
-    Thread = 24,
-    /// [`crate::thread::Registers`]
-    Registers = 25,
-    /// [`crate::thread::Restart`]
-    Restart = 26,
-    /// [`crate::thread::Placement`]
-    Placement = 27,
-    /// [`crate::usage::ThreadUsage`]
-    ThreadUsage = 28,
-    /// [`crate::segment::Segment`]
-    Segment = 29,
-    /// [`crate::thread::SyscallDispatch`]
-    SyscallDispatch = 30,
-    /// [`crate::cred::Credentials`]
-    Credentials = 32,
-    /// [`crate::seccomp::SeccompFilter`]
-    SeccompFilter = 33,
-    /// [`crate::seccomp::Seccomp`]
-    Seccomp = 34,
-    /// [`crate::signal::Action`]
-    SignalAction = 40,
-    /// [`crate::signal::Pending`]
-    PendingSignal = 41,
-    /// [`crate::timer::IntervalTimer`]
-    IntervalTimer = 42,
-    /// [`crate::timer::PosixTimer`]
-    PosixTimer = 43,
-    /// [`crate::ghost_files::Contents`]
-    Contents = 64,
-    /// [`crate::ghost_files::FifoData`]
-    FifoData = 65,
-    /// [`crate::file::DetachedLock`]
-    DetachedLock = 66,
-    /// [`crate::file::FormerName`]
-    FormerName = 67,
-    /// [`crate::tty::TerminalFile`]
-    TerminalFile = 56,
-    /// [`crate::tty::Terminal`]
-    Terminal = 57,
-    /// [`crate::tty::TerminalData`]
-    TerminalData = 58,
-    /// [`crate::tty::ControllingTerminal`]
-    ControllingTerminal = 59,
-    /// [`crate::unix::UnixSocket`]
-    UnixSocket = 48,
-    /// [`crate::unix::UnixMessage`]
-    UnixMessage = 49,
-    /// [`crate::unix::UnixPeer`]
-    UnixPeer = 50,
-    /// [`crate::unix::UnixFile`]
-    UnixFile = 51,
-    /// [`crate::syslog::LogSocket`]
-    LogSocket = 52,
-    /// [`crate::unix::UnixPlace`]
-    UnixPlace = 53,
-    /// [`crate::unix::UnixPending`]
-    UnixPending = 54,
-    /// [`crate::inet::InetShutdown`]
-    InetShutdown = 55,
-    /// [`crate::pidfd::Pidfd`]
-    Pidfd = 72,
-    /// [`crate::event::EpollPolling`]
-    EpollPolling = 73,
-    /// [`crate::event::Inotify`]
-    Inotify = 74,
-    /// [`crate::event::InotifyWatch`]
-    InotifyWatch = 75,
-    /// [`crate::event::Fanotify`]
-    Fanotify = 76,
-    /// [`crate::event::FanotifyMark`]
-    FanotifyMark = 77,
-    /// [`crate::sysv::SharedMemory`]
-    SharedMemory = 80,
-    /// [`crate::sysv::SemaphoreSet`]
-    SemaphoreSet = 81,
-    /// [`crate::sysv::SemaphoreUndo`]
-    SemaphoreUndo = 82,
-    /// [`crate::sysv::MessageQueue`]
-    MessageQueue = 83,
-    /// [`crate::sysv::QueuedMessage`]
-    QueuedMessage = 84,
-    /// [`crate::mqueue::Mqueue`]
-    Mqueue = 88,
-    /// [`crate::mqueue::MqueueMessage`]
-    MqueueMessage = 89,
-    /// [`crate::mqueue::MqueueNotification`]
-    MqueueNotification = 90,
-    /// [`crate::fown::FileOwner`]
-    FileOwner = 92,
-    /// [`crate::ptrace::Trace`]
-    Trace = 96,
-    /// [`crate::io_uring::Ring`]
-    Ring = 100,
-    /// [`crate::io_uring::RingData`]
-    RingData = 101,
-    /// [`crate::filesync::Build`]
-    Build = 104,
-    /// [`crate::filesync::Attribute`]
-    Attribute = 105,
-    /// [`crate::filesync::Directory`]
-    Directory = 106,
-    /// [`crate::filesync::Blocks`]
-    Blocks = 107,
-    /// [`crate::filesync::Remnant`]
-    Remnant = 108,
-    /// [`crate::filesync::Access`]
-    Access = 109,
-    /// [`crate::kernel_file::KernelFile`]
-    KernelFile = 110,
-    /// [`crate::kernel_file::KernelText`]
-    KernelText = 111,
-    /// [`crate::hugetlb::HugeFile`]
-    HugeFile = 114,
-    /// [`crate::thread::Apart`]
-    Apart = 118,
-    /// [`crate::thread::Deadline`]
-    Deadline = 119,
-    /// [`crate::io_uring::RingSlot`]
-    RingSlot = 122,
-    /// [`crate::io_uring::RingHandle`]
-    RingHandle = 123,
-    /// [`crate::thread::Ended`]
-    Ended = 124,
-    /// [`crate::io_uring::RingGroup`]
-    RingGroup = 125,
-    /// [`crate::io_uring::RingPoller`]
-    RingPoller = 126,
-    /// [`crate::io_uring::RingCredentials`]
-    RingCredentials = 127,
-    /// [`crate::apparmor::Label`]
-    Label = 128,
-    /// [`crate::apparmor::ThreadLabel`]
-    ThreadLabel = 129,
-    /// [`crate::apparmor::FileLabel`]
-    FileLabel = 130,
-    /// [`crate::apparmor::Profile`]
-    Profile = 131,
-    /// [`crate::aio::AioContext`]
-    AioContext = 132,
-    /// [`crate::aio::AioEvents`]
-    AioEvents = 133,
-    /// [`crate::io_uring::RingMemory`]
-    RingMemory = 134,
-    /// [`crate::mempolicy::FilePolicy`]
-    FilePolicy = 136,
-    /// [`crate::thread::IoContext`]
-    IoContext = 137,
-    /// [`crate::mount::Mount`]
-    Mount = 144,
-    /// [`crate::mount::MountNode`]
-    MountNode = 145,
-    /// [`crate::inet::InetSocket`]
-    InetSocket = 160,
-    /// [`crate::inet::TcpConnection`]
-    TcpConnection = 161,
-    /// [`crate::inet::TcpData`]
-    TcpData = 162,
-    /// [`crate::inet::SocketOption`]
-    SocketOption = 163,
-    /// [`crate::inet::MovedAddress`]
-    MovedAddress = 164,
-    /// [`crate::inet::Datagram`]
-    Datagram = 165,
-    /// [`crate::inet::Group`]
-    Group = 166,
-    /// [`crate::service::Service`]
-    Service = 167,
-    /// [`crate::namespace::HostNames`]
-    HostNames = 168,
-    /// [`crate::namespace::UserNamespace`]
-    UserNamespace = 169,
-    /// [`crate::netlink_socket::NetlinkSocket`]
-    NetlinkSocket = 170,
-    /// [`crate::namespace::OwnNamespace`]
-    OwnNamespace = 171,
-    /// [`crate::namespace::NetworkDevice`]
-    NetworkDevice = 172,
-    /// [`crate::namespace::NetworkSetup`]
-    NetworkSetup = 173,
-    /// [`crate::container::Container`]
-    Container = 174,
-    /// [`crate::cgroup::ControlGroup`]
-    ControlGroup = 175,
-    /// [`crate::bpf::BpfMap`]
-    BpfMap = 176,
-    /// [`crate::bpf::BpfData`]
-    BpfData = 177,
-    /// [`crate::pidfd::PidfdInode`]
-    PidfdInode = 178,
-    /// [`crate::namespace::Boot`]
-    Boot = 179,
-    /// [`crate::inet::Translation`]
-    Translation = 180,
-    /// [`crate::cgroup::OwnGroup`]
-    OwnGroup = 181,
-    /// [`crate::mount::Space`]
-    Space = 182,
-    /// [`crate::mount::SpacePath`]
-    SpacePath = 183,
-    /// [`crate::mm::SentAhead`]
-    SentAhead = 184,
-    /// [`crate::packet::PacketSocket`]
-    PacketSocket = 185,
-    /// [`crate::packet::PacketMembership`]
-    PacketMembership = 186,
-    /// [`crate::process::InnerNumbers`]
-    InnerNumbers = 187,
-    /// [`crate::tun::Tun`]
-    Tun = 188,
-    /// [`crate::mm::LeftBehind`]
-    LeftBehind = 189,
-    /// [`crate::landlock::LandlockDomain`]
-    LandlockDomain = 220,
-    /// [`crate::landlock::LandlockRule`]
-    LandlockRule = 221,
-    /// [`crate::landlock::LandlockThread`]
-    LandlockThread = 222,
-    /// [`crate::landlock::LandlockFile`]
-    LandlockFile = 223,
-    /// [`crate::membership::Login`]
-    Login = 224,
-    /// [`crate::membership::CgroupV1`]
-    CgroupV1 = 225,
-    /// [`crate::membership::Autogroup`]
-    Autogroup = 226,
-    /// [`crate::ties::Ties`]
-    Ties = 227,
-    /// [`crate::ties::Homefs`]
-    Homefs = 228,
-    /// [`crate::filesync::CopiedRoot`]
-    CopiedRoot = 230,
-    /// [`crate::filesync::CopiedNode`]
-    CopiedNode = 231,
-    /// [`crate::filesync::Database`]
-    Database = 232,
-    /// [`crate::vdso::Vdso`]
-    Vdso = 233,
-    /// [`crate::vdso::VvarWord`]
-    VvarWord = 234,
-    /// [`crate::vdso::VdsoCall`]
-    VdsoCall = 235,
-    /// [`crate::filesync::Installed`]
-    Installed = 236,
-    /// [`crate::container::Console`]
-    Console = 237,
-    /// [`crate::container::ContainerOutput`]
-    ContainerOutput = 238,
-    /// [`crate::mount::NodeXattr`]
-    NodeXattr = 248,
-    /// [`crate::mount::BindDigest`]
-    BindDigest = 249,
-    /// [`crate::cred::Account`]
-    Account = 260,
-    /// [`crate::filesync::Workload`]
-    Workload = 261,
-    /// [`crate::filesync::FileRule`]
-    FileRule = 262,
-    /// [`crate::unix::SocketLink`]
-    SocketLink = 263,
-    /// [`crate::inet::SocketCause`]
-    SocketCause = 264,
-    /// [`crate::thread::CpuOrigin`]
-    CpuOrigin = 265,
-    /// [`crate::mount::MountWitnesses`]
-    MountWitnesses = 266,
-    /// [`crate::selinux::SelinuxContext`]
-    SelinuxContext = 267,
-    /// [`crate::selinux::SelinuxSocket`]
-    SelinuxSocket = 268,
-}
-
-impl Kind {
-    /// The kinds of release 0.5.0, in numerical order. The length is part of its type, so only [`Self::all`] grows.
-    pub const ALL: [Kind; 148] = [
-        Kind::Process,
-        Kind::Limits,
-        Kind::Clocks,
-        Kind::Namespaces,
-        Kind::Sharing,
-        Kind::Zombie,
-        Kind::ProcessUsage,
-        Kind::Memory,
-        Kind::Vma,
-        Kind::Inherited,
-        Kind::GuardRegion,
-        Kind::ProtectionKeys,
-        Kind::MemoryPolicy,
-        Kind::File,
-        Kind::Descriptor,
-        Kind::PipeData,
-        Kind::Eventfd,
-        Kind::Signalfd,
-        Kind::Timerfd,
-        Kind::EpollEntry,
-        Kind::FileLock,
-        Kind::Thread,
-        Kind::Registers,
-        Kind::Restart,
-        Kind::Placement,
-        Kind::ThreadUsage,
-        Kind::Segment,
-        Kind::SyscallDispatch,
-        Kind::Credentials,
-        Kind::SeccompFilter,
-        Kind::Seccomp,
-        Kind::SignalAction,
-        Kind::PendingSignal,
-        Kind::IntervalTimer,
-        Kind::PosixTimer,
-        Kind::UnixSocket,
-        Kind::UnixMessage,
-        Kind::UnixPeer,
-        Kind::UnixFile,
-        Kind::LogSocket,
-        Kind::UnixPlace,
-        Kind::UnixPending,
-        Kind::InetShutdown,
-        Kind::TerminalFile,
-        Kind::Terminal,
-        Kind::TerminalData,
-        Kind::ControllingTerminal,
-        Kind::Contents,
-        Kind::FifoData,
-        Kind::DetachedLock,
-        Kind::FormerName,
-        Kind::Pidfd,
-        Kind::EpollPolling,
-        Kind::Inotify,
-        Kind::InotifyWatch,
-        Kind::Fanotify,
-        Kind::FanotifyMark,
-        Kind::SharedMemory,
-        Kind::SemaphoreSet,
-        Kind::SemaphoreUndo,
-        Kind::MessageQueue,
-        Kind::QueuedMessage,
-        Kind::Mqueue,
-        Kind::MqueueMessage,
-        Kind::MqueueNotification,
-        Kind::FileOwner,
-        Kind::Trace,
-        Kind::Ring,
-        Kind::RingData,
-        Kind::Build,
-        Kind::Attribute,
-        Kind::Directory,
-        Kind::Blocks,
-        Kind::Remnant,
-        Kind::Access,
-        Kind::KernelFile,
-        Kind::KernelText,
-        Kind::HugeFile,
-        Kind::Apart,
-        Kind::Deadline,
-        Kind::RingSlot,
-        Kind::RingHandle,
-        Kind::Ended,
-        Kind::RingGroup,
-        Kind::RingPoller,
-        Kind::RingCredentials,
-        Kind::Label,
-        Kind::ThreadLabel,
-        Kind::FileLabel,
-        Kind::Profile,
-        Kind::AioContext,
-        Kind::AioEvents,
-        Kind::RingMemory,
-        Kind::FilePolicy,
-        Kind::IoContext,
-        Kind::Mount,
-        Kind::MountNode,
-        Kind::InetSocket,
-        Kind::TcpConnection,
-        Kind::TcpData,
-        Kind::SocketOption,
-        Kind::MovedAddress,
-        Kind::Datagram,
-        Kind::Group,
-        Kind::Service,
-        Kind::HostNames,
-        Kind::UserNamespace,
-        Kind::NetlinkSocket,
-        Kind::OwnNamespace,
-        Kind::NetworkDevice,
-        Kind::NetworkSetup,
-        Kind::Container,
-        Kind::ControlGroup,
-        Kind::BpfMap,
-        Kind::BpfData,
-        Kind::PidfdInode,
-        Kind::Boot,
-        Kind::Translation,
-        Kind::OwnGroup,
-        Kind::Space,
-        Kind::SpacePath,
-        Kind::SentAhead,
-        Kind::PacketSocket,
-        Kind::PacketMembership,
-        Kind::InnerNumbers,
-        Kind::Tun,
-        Kind::LeftBehind,
-        Kind::LandlockDomain,
-        Kind::LandlockRule,
-        Kind::LandlockThread,
-        Kind::LandlockFile,
-        Kind::Login,
-        Kind::CgroupV1,
-        Kind::Autogroup,
-        Kind::Ties,
-        Kind::Homefs,
-        Kind::CopiedRoot,
-        Kind::CopiedNode,
-        Kind::Database,
-        Kind::Vdso,
-        Kind::VvarWord,
-        Kind::VdsoCall,
-        Kind::Installed,
-        Kind::Console,
-        Kind::ContainerOutput,
-        Kind::NodeXattr,
-        Kind::BindDigest,
-        Kind::Account,
-    ];
-
-    /// The kinds of later releases, in numerical order.
-    const LATER: &[Kind] = &[
-        Kind::Workload,
-        Kind::FileRule,
-        Kind::SocketLink,
-        Kind::SocketCause,
-        Kind::CpuOrigin,
-        Kind::MountWitnesses,
-        Kind::SelinuxContext,
-        Kind::SelinuxSocket,
-    ];
-
-    /// Returns every kind, in numerical order.
-    pub fn all() -> impl Iterator<Item = Self> {
-        Self::ALL.iter().chain(Self::LATER).copied()
-    }
-
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u16) -> Option<Self> {
-        // Binary search, because streams have many records and are read many times.
-        let find = |kinds: &[Self]| {
-            let index = kinds.binary_search_by_key(&number, |kind| *kind as u16);
-            kinds.get(index.ok()?).copied()
-        };
-        find(&Self::ALL).or_else(|| find(Self::LATER))
+wire_enum! {
+    /// The kinds of records. The discriminant is the number on the wire and never changes its meaning.
+    pub enum Kind: u16 {
+        /// [`crate::process::Process`]
+        Process = 1,
+        /// [`crate::process::Limits`]
+        Limits = 2,
+        /// [`crate::process::Clocks`]
+        Clocks = 3,
+        /// [`crate::process::Namespaces`]
+        Namespaces = 4,
+        /// [`crate::process::Sharing`]
+        Sharing = 5,
+        /// [`crate::process::Zombie`]
+        Zombie = 6,
+        /// [`crate::usage::ProcessUsage`]
+        ProcessUsage = 7,
+        /// [`crate::mm::Memory`]
+        Memory = 8,
+        /// [`crate::mm::Vma`]
+        Vma = 9,
+        /// [`crate::mm::Inherited`]
+        Inherited = 10,
+        /// [`crate::mm::GuardRegion`]
+        GuardRegion = 11,
+        /// [`crate::mm::ProtectionKeys`]
+        ProtectionKeys = 12,
+        /// [`crate::mempolicy::MemoryPolicy`]
+        MemoryPolicy = 13,
+        /// [`crate::file::File`]
+        File = 16,
+        /// [`crate::file::Descriptor`]
+        Descriptor = 17,
+        /// [`crate::file::PipeData`]
+        PipeData = 18,
+        /// [`crate::event::Eventfd`]
+        Eventfd = 19,
+        /// [`crate::event::Signalfd`]
+        Signalfd = 20,
+        /// [`crate::event::Timerfd`]
+        Timerfd = 21,
+        /// [`crate::event::EpollEntry`]
+        EpollEntry = 22,
+        /// [`crate::file::FileLock`]
+        FileLock = 23,
+        /// [`crate::thread::Thread`]
+        Thread = 24,
+        /// [`crate::thread::Registers`]
+        Registers = 25,
+        /// [`crate::thread::Restart`]
+        Restart = 26,
+        /// [`crate::thread::Placement`]
+        Placement = 27,
+        /// [`crate::usage::ThreadUsage`]
+        ThreadUsage = 28,
+        /// [`crate::segment::Segment`]
+        Segment = 29,
+        /// [`crate::thread::SyscallDispatch`]
+        SyscallDispatch = 30,
+        /// [`crate::cred::Credentials`]
+        Credentials = 32,
+        /// [`crate::seccomp::SeccompFilter`]
+        SeccompFilter = 33,
+        /// [`crate::seccomp::Seccomp`]
+        Seccomp = 34,
+        /// [`crate::signal::Action`]
+        SignalAction = 40,
+        /// [`crate::signal::Pending`]
+        PendingSignal = 41,
+        /// [`crate::timer::IntervalTimer`]
+        IntervalTimer = 42,
+        /// [`crate::timer::PosixTimer`]
+        PosixTimer = 43,
+        /// [`crate::ghost_files::Contents`]
+        Contents = 64,
+        /// [`crate::ghost_files::FifoData`]
+        FifoData = 65,
+        /// [`crate::file::DetachedLock`]
+        DetachedLock = 66,
+        /// [`crate::file::FormerName`]
+        FormerName = 67,
+        /// [`crate::tty::TerminalFile`]
+        TerminalFile = 56,
+        /// [`crate::tty::Terminal`]
+        Terminal = 57,
+        /// [`crate::tty::TerminalData`]
+        TerminalData = 58,
+        /// [`crate::tty::ControllingTerminal`]
+        ControllingTerminal = 59,
+        /// [`crate::unix::UnixSocket`]
+        UnixSocket = 48,
+        /// [`crate::unix::UnixMessage`]
+        UnixMessage = 49,
+        /// [`crate::unix::UnixPeer`]
+        UnixPeer = 50,
+        /// [`crate::unix::UnixFile`]
+        UnixFile = 51,
+        /// [`crate::syslog::LogSocket`]
+        LogSocket = 52,
+        /// [`crate::unix::UnixPlace`]
+        UnixPlace = 53,
+        /// [`crate::unix::UnixPending`]
+        UnixPending = 54,
+        /// [`crate::inet::InetShutdown`]
+        InetShutdown = 55,
+        /// [`crate::pidfd::Pidfd`]
+        Pidfd = 72,
+        /// [`crate::event::EpollPolling`]
+        EpollPolling = 73,
+        /// [`crate::event::Inotify`]
+        Inotify = 74,
+        /// [`crate::event::InotifyWatch`]
+        InotifyWatch = 75,
+        /// [`crate::event::Fanotify`]
+        Fanotify = 76,
+        /// [`crate::event::FanotifyMark`]
+        FanotifyMark = 77,
+        /// [`crate::sysv::SharedMemory`]
+        SharedMemory = 80,
+        /// [`crate::sysv::SemaphoreSet`]
+        SemaphoreSet = 81,
+        /// [`crate::sysv::SemaphoreUndo`]
+        SemaphoreUndo = 82,
+        /// [`crate::sysv::MessageQueue`]
+        MessageQueue = 83,
+        /// [`crate::sysv::QueuedMessage`]
+        QueuedMessage = 84,
+        /// [`crate::mqueue::Mqueue`]
+        Mqueue = 88,
+        /// [`crate::mqueue::MqueueMessage`]
+        MqueueMessage = 89,
+        /// [`crate::mqueue::MqueueNotification`]
+        MqueueNotification = 90,
+        /// [`crate::fown::FileOwner`]
+        FileOwner = 92,
+        /// [`crate::ptrace::Trace`]
+        Trace = 96,
+        /// [`crate::io_uring::Ring`]
+        Ring = 100,
+        /// [`crate::io_uring::RingData`]
+        RingData = 101,
+        /// [`crate::filesync::Build`]
+        Build = 104,
+        /// [`crate::filesync::Attribute`]
+        Attribute = 105,
+        /// [`crate::filesync::Directory`]
+        Directory = 106,
+        /// [`crate::filesync::Blocks`]
+        Blocks = 107,
+        /// [`crate::filesync::Remnant`]
+        Remnant = 108,
+        /// [`crate::filesync::Access`]
+        Access = 109,
+        /// [`crate::kernel_file::KernelFile`]
+        KernelFile = 110,
+        /// [`crate::kernel_file::KernelText`]
+        KernelText = 111,
+        /// [`crate::hugetlb::HugeFile`]
+        HugeFile = 114,
+        /// [`crate::thread::Apart`]
+        Apart = 118,
+        /// [`crate::thread::Deadline`]
+        Deadline = 119,
+        /// [`crate::io_uring::RingSlot`]
+        RingSlot = 122,
+        /// [`crate::io_uring::RingHandle`]
+        RingHandle = 123,
+        /// [`crate::thread::Ended`]
+        Ended = 124,
+        /// [`crate::io_uring::RingGroup`]
+        RingGroup = 125,
+        /// [`crate::io_uring::RingPoller`]
+        RingPoller = 126,
+        /// [`crate::io_uring::RingCredentials`]
+        RingCredentials = 127,
+        /// [`crate::apparmor::Label`]
+        Label = 128,
+        /// [`crate::apparmor::ThreadLabel`]
+        ThreadLabel = 129,
+        /// [`crate::apparmor::FileLabel`]
+        FileLabel = 130,
+        /// [`crate::apparmor::Profile`]
+        Profile = 131,
+        /// [`crate::aio::AioContext`]
+        AioContext = 132,
+        /// [`crate::aio::AioEvents`]
+        AioEvents = 133,
+        /// [`crate::io_uring::RingMemory`]
+        RingMemory = 134,
+        /// [`crate::mempolicy::FilePolicy`]
+        FilePolicy = 136,
+        /// [`crate::thread::IoContext`]
+        IoContext = 137,
+        /// [`crate::mount::Mount`]
+        Mount = 144,
+        /// [`crate::mount::MountNode`]
+        MountNode = 145,
+        /// [`crate::inet::InetSocket`]
+        InetSocket = 160,
+        /// [`crate::inet::TcpConnection`]
+        TcpConnection = 161,
+        /// [`crate::inet::TcpData`]
+        TcpData = 162,
+        /// [`crate::inet::SocketOption`]
+        SocketOption = 163,
+        /// [`crate::inet::MovedAddress`]
+        MovedAddress = 164,
+        /// [`crate::inet::Datagram`]
+        Datagram = 165,
+        /// [`crate::inet::Group`]
+        Group = 166,
+        /// [`crate::service::Service`]
+        Service = 167,
+        /// [`crate::namespace::HostNames`]
+        HostNames = 168,
+        /// [`crate::namespace::UserNamespace`]
+        UserNamespace = 169,
+        /// [`crate::netlink_socket::NetlinkSocket`]
+        NetlinkSocket = 170,
+        /// [`crate::namespace::OwnNamespace`]
+        OwnNamespace = 171,
+        /// [`crate::namespace::NetworkDevice`]
+        NetworkDevice = 172,
+        /// [`crate::namespace::NetworkSetup`]
+        NetworkSetup = 173,
+        /// [`crate::container::Container`]
+        Container = 174,
+        /// [`crate::cgroup::ControlGroup`]
+        ControlGroup = 175,
+        /// [`crate::bpf::BpfMap`]
+        BpfMap = 176,
+        /// [`crate::bpf::BpfData`]
+        BpfData = 177,
+        /// [`crate::pidfd::PidfdInode`]
+        PidfdInode = 178,
+        /// [`crate::namespace::Boot`]
+        Boot = 179,
+        /// [`crate::inet::Translation`]
+        Translation = 180,
+        /// [`crate::cgroup::OwnGroup`]
+        OwnGroup = 181,
+        /// [`crate::mount::Space`]
+        Space = 182,
+        /// [`crate::mount::SpacePath`]
+        SpacePath = 183,
+        /// [`crate::mm::SentAhead`]
+        SentAhead = 184,
+        /// [`crate::packet::PacketSocket`]
+        PacketSocket = 185,
+        /// [`crate::packet::PacketMembership`]
+        PacketMembership = 186,
+        /// [`crate::process::InnerNumbers`]
+        InnerNumbers = 187,
+        /// [`crate::tun::Tun`]
+        Tun = 188,
+        /// [`crate::mm::LeftBehind`]
+        LeftBehind = 189,
+        /// [`crate::landlock::LandlockDomain`]
+        LandlockDomain = 220,
+        /// [`crate::landlock::LandlockRule`]
+        LandlockRule = 221,
+        /// [`crate::landlock::LandlockThread`]
+        LandlockThread = 222,
+        /// [`crate::landlock::LandlockFile`]
+        LandlockFile = 223,
+        /// [`crate::membership::Login`]
+        Login = 224,
+        /// [`crate::membership::CgroupV1`]
+        CgroupV1 = 225,
+        /// [`crate::membership::Autogroup`]
+        Autogroup = 226,
+        /// [`crate::ties::Ties`]
+        Ties = 227,
+        /// [`crate::ties::Homefs`]
+        Homefs = 228,
+        /// [`crate::filesync::CopiedRoot`]
+        CopiedRoot = 230,
+        /// [`crate::filesync::CopiedNode`]
+        CopiedNode = 231,
+        /// [`crate::filesync::Database`]
+        Database = 232,
+        /// [`crate::vdso::Vdso`]
+        Vdso = 233,
+        /// [`crate::vdso::VvarWord`]
+        VvarWord = 234,
+        /// [`crate::vdso::VdsoCall`]
+        VdsoCall = 235,
+        /// [`crate::filesync::Installed`]
+        Installed = 236,
+        /// [`crate::container::Console`]
+        Console = 237,
+        /// [`crate::container::ContainerOutput`]
+        ContainerOutput = 238,
+        /// [`crate::mount::NodeXattr`]
+        NodeXattr = 248,
+        /// [`crate::mount::BindDigest`]
+        BindDigest = 249,
+        /// [`crate::cred::Account`]
+        Account = 260,
+        /// [`crate::filesync::Workload`]
+        Workload = 261,
+        /// [`crate::filesync::FileRule`]
+        FileRule = 262,
+        /// [`crate::unix::SocketLink`]
+        SocketLink = 263,
+        /// [`crate::inet::SocketCause`]
+        SocketCause = 264,
+        /// [`crate::thread::CpuOrigin`]
+        CpuOrigin = 265,
+        /// [`crate::mount::MountWitnesses`]
+        MountWitnesses = 266,
+        /// [`crate::selinux::SelinuxContext`]
+        SelinuxContext = 267,
+        /// [`crate::selinux::SelinuxSocket`]
+        SelinuxSocket = 268,
     }
 }
 

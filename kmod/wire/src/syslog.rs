@@ -2,6 +2,7 @@
 //! Unix sockets connected to syslog or the journal. The agent detects them; the module only reports that their peers
 //! are outside the tree.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use crate::unix::DATAGRAM;
 use crate::unix::STREAM;
@@ -12,29 +13,19 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// A logging endpoint of the host. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum LogService {
-    /// The socket of `syslog(3)`.
-    Syslog = 1,
-    /// The journal's native protocol.
-    Journal = 2,
-    /// The journal's stream socket for stdout and stderr of services.
-    Lines = 3,
+wire_enum! {
+    /// A logging endpoint of the host. Wire values are stable; 0 is invalid.
+    pub enum LogService: u32 {
+        /// The socket of `syslog(3)`.
+        Syslog = 1,
+        /// The journal's native protocol.
+        Journal = 2,
+        /// The journal's stream socket for stdout and stderr of services.
+        Lines = 3,
+    }
 }
 
 impl LogService {
-    /// All of them.
-    pub const ALL: [Self; 3] = [Self::Syslog, Self::Journal, Self::Lines];
-
-    /// Returns the service with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|service| *service as u32 == number)
-    }
-
     /// Returns its socket path, which is the same on every host.
     pub const fn path(self) -> &'static str {
         match self {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Per-thread state: identity, scheduling, registers and the interrupted system call.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::I32;
 use zerocopy::little_endian::I64;
@@ -266,35 +267,19 @@ pub struct SyscallDispatch {
 const _: () = assert!(size_of::<SyscallDispatch>() == 32);
 payload!(SyscallDispatch, SyscallDispatch, reserved = reserved);
 
-/// The system call that `restart_syscall` resumes. 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u32)]
-pub enum RestartKind {
-    /// None: `restart_syscall` fails with `EINTR`.
-    None = 1,
-    /// `nanosleep`, and `clock_nanosleep` with a relative time.
-    Nanosleep = 2,
-    /// `futex` with a timeout.
-    Futex = 3,
-    /// `poll`.
-    Poll = 4,
-    /// `clock_nanosleep` with a relative time, on a CPU-time clock.
-    CpuSleep = 5,
-}
-
-impl RestartKind {
-    /// Every kind that the agent probes for its module, in numerical order.
-    pub const ALL: [RestartKind; 5] = [
-        RestartKind::None,
-        RestartKind::Nanosleep,
-        RestartKind::Futex,
-        RestartKind::Poll,
-        RestartKind::CpuSleep,
-    ];
-
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| *kind as u32 == number)
+wire_enum! {
+    /// The system call that `restart_syscall` resumes. 0 is invalid.
+    pub enum RestartKind: u32 {
+        /// None: `restart_syscall` fails with `EINTR`.
+        None = 1,
+        /// `nanosleep`, and `clock_nanosleep` with a relative time.
+        Nanosleep = 2,
+        /// `futex` with a timeout.
+        Futex = 3,
+        /// `poll`.
+        Poll = 4,
+        /// `clock_nanosleep` with a relative time, on a CPU-time clock.
+        CpuSleep = 5,
     }
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pty pairs whose master is inside the tree, and controlling terminals.
 
+use crate::numbered::wire_enum;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
@@ -101,34 +102,19 @@ pub struct Terminal {
 const _: () = assert!(size_of::<Terminal>() == 84);
 payload!(Terminal, Terminal);
 
-/// The kind of data in a [`TerminalData`]. Wire values are stable; 0 is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u32)]
-pub enum Waiting {
-    /// Written to the slave, or echoed, and not yet read from the master.
-    Output = 1,
-    /// A complete input line; its last byte is the delimiter.
-    Line = 2,
-    /// A line, which may be empty, that was ended by the end-of-file character.
-    End = 3,
-    /// An incomplete input line or, in non-canonical mode, all input.
-    Rest = 4,
-    /// Written to the master, and not yet processed because the line discipline's buffer is full.
-    Unseen = 5,
-}
-
-impl Waiting {
-    /// Returns the kind with this wire value.
-    pub fn from_wire(number: u32) -> Option<Self> {
-        [
-            Self::Output,
-            Self::Line,
-            Self::End,
-            Self::Rest,
-            Self::Unseen,
-        ]
-        .into_iter()
-        .find(|one| *one as u32 == number)
+wire_enum! {
+    /// The kind of data in a [`TerminalData`]. Wire values are stable; 0 is invalid.
+    pub enum Waiting: u32 {
+        /// Written to the slave, or echoed, and not yet read from the master.
+        Output = 1,
+        /// A complete input line; its last byte is the delimiter.
+        Line = 2,
+        /// A line, which may be empty, that was ended by the end-of-file character.
+        End = 3,
+        /// An incomplete input line or, in non-canonical mode, all input.
+        Rest = 4,
+        /// Written to the master, and not yet processed because the line discipline's buffer is full.
+        Unseen = 5,
     }
 }
 

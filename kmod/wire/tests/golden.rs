@@ -2317,7 +2317,7 @@ fn numbers() -> String {
     let mut line = |name: &str, number: u32| {
         writeln!(text, "{name} = {number}").expect("a string takes everything")
     };
-    for kind in Kind::all() {
+    for kind in Kind::ALL {
         line(&format!("Kind::{kind:?}"), kind as u32);
     }
     for kind in FileKind::ALL {
@@ -2499,5 +2499,5 @@ fn there_are_golden_bytes_of_every_kind() {
     let kinds: BTreeSet<_> = Reader::new(&all)
         .map(|record| record.expect("good records").kind)
         .collect();
-    assert_eq!(kinds, Kind::all().collect());
+    assert_eq!(kinds, Kind::ALL.into());
 }

@@ -588,7 +588,7 @@ fn a_payload_is_parsed_only_as_what_it_is() {
         records[0].parse::<Memory>().map(drop),
         Err(DecodeError::WrongKind(Kind::Vma as u16))
     );
-    for kind in Kind::all() {
+    for kind in Kind::ALL {
         let (size, has_tail) = shape(kind);
         let number = kind as u16;
         let one = |version, length: usize| {
@@ -643,7 +643,7 @@ fn reserved_bytes_are_checked() {
         (Kind::ThreadLabel, 4),
         (Kind::FilePolicy, 2),
     ];
-    for kind in Kind::all() {
+    for kind in Kind::ALL {
         let (size, _) = shape(kind);
         let refused = (0..size)
             .filter(|index| {
@@ -665,7 +665,7 @@ fn reserved_bytes_are_checked() {
 
 #[test]
 fn numbers_are_read_back_and_zero_is_none() {
-    for kind in Kind::all() {
+    for kind in Kind::ALL {
         assert_eq!(Kind::from_wire(kind as u16), Some(kind));
     }
     for kind in FileKind::ALL {

@@ -6,6 +6,7 @@
 //! module that the owner is gone.
 #![deny(unsafe_code)]
 
+mod commands;
 pub mod fake;
 pub(crate) mod message;
 pub mod netlink;
@@ -14,193 +15,16 @@ pub(crate) mod request;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
-use pmig_wire::pages::PageRange;
 use pmig_wire::thread::RestartKind;
-use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::os::fd::OwnedFd;
-use std::time::Duration;
 
-/// Opens connections to the module.
-pub trait Device: Send + Sync + fmt::Debug {
-    /// Opens a connection. It owns the sessions created through it.
-    fn open(&self) -> Result<Box<dyn Kernel>, KernelError>;
-}
-
-/// A connection to the module. Each method sends a [`Command`], whose documentation is authoritative.
-pub trait Kernel: Send + fmt::Debug {
-    /// Returns the module's version information.
-    fn hello(&mut self) -> Result<ModuleInfo, KernelError>;
-    /// Returns a record stream for the running processes `pids`. Missing processes are skipped, except the first. Fails
-    /// with `ESRCH` if one exits meanwhile.
-    fn survey(&mut self, pids: &[u32]) -> Result<Vec<u8>, KernelError>;
-    /// Creates a session and returns its ID.
-    fn session_new(&mut self, role: Role, migration: MigrationId) -> Result<u32, KernelError>;
-    /// Ends a session that is not committed, or whose processes run.
-    fn session_end(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Freezes all threads of `pids` that are not frozen yet, and returns their number. Missing processes are skipped,
-    /// except the first.
-    fn freeze(
-        &mut self,
-        session: u32,
-        pids: &[u32],
-        deadline: Duration,
-    ) -> Result<u32, KernelError>;
-    /// Thaws all tasks of the session and ends it, unless it keeps files.
-    fn thaw(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Returns a record stream for the frozen processes `pids`, which must be all processes of the session.
-    fn capture(&mut self, session: u32, pids: &[u32]) -> Result<Vec<u8>, KernelError>;
-    /// Sends the pages in `ranges` on `socket`, followed by the end marker if `last`. The process may be running.
-    fn send_pages(
-        &mut self,
-        session: u32,
-        pid: u32,
-        socket: BorrowedFd<'_>,
-        ranges: &[PageRange],
-        last: bool,
-    ) -> Result<PageTotals, KernelError>;
-    /// Creates a userfaultfd for the address space of the frozen process `pid`. `device` is an open `/dev/userfaultfd`.
-    fn watch(
-        &mut self,
-        session: u32,
-        pid: u32,
-        device: BorrowedFd<'_>,
-    ) -> Result<OwnedFd, KernelError>;
-    /// Creates a write tracker ([`crate::tracker`]) for the memory of the frozen process `pid`.
-    fn track(&mut self, _session: u32, _pid: u32) -> Result<OwnedFd, KernelError> {
-        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
-    }
-    /// Creates a [`crate::tracker::ShmemTracker`].
-    fn track_shmem(&mut self) -> Result<OwnedFd, KernelError> {
-        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
-    }
-    /// Gives the mm of `donor` to `vessel`. See [`Command::GiveMm`].
-    fn give_mm(&mut self, _session: u32, _donor: u32, _vessel: u32) -> Result<(), KernelError> {
-        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
-    }
-    /// Makes the next `timer_create` of the process `pid` try `id` first.
-    fn next_timer_id(&mut self, _pid: u32, _id: u32) -> Result<(), KernelError> {
-        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
-    }
-    /// Holds a reference to an open file until the session ends. Returns its index in the session.
-    fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
-    /// Returns a new descriptor for the file that the session keeps at this index.
-    fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError>;
-    /// Returns the open file at `index` among those in flight in a unix socket. The message stays queued.
-    fn in_flight(&mut self, _socket: BorrowedFd<'_>, _index: u32) -> Result<OwnedFd, KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Ends a committed source session like [`Kernel::kill`], but makes the process `pid` execute `program`. See
-    /// [`Command::Deputy`].
-    fn deputy(
-        &mut self,
-        _session: u32,
-        _pid: u32,
-        [_program, _socket]: [BorrowedFd<'_>; 2],
-        _arguments: &[u8],
-    ) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Makes a deputy the first vessel of a destination session. See [`Command::Recall`].
-    fn recall(&mut self, _session: u32, _recall: Recall<'_>) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Makes the placeholder init `pid` of a container execute the vessel program with its control memory, as the first
-    /// vessel of a destination session. See [`Command::Recall`], and with a `donor` [`Command::Convert`].
-    fn convert(
-        &mut self,
-        _session: u32,
-        (_pid, _donor): (u32, Option<u32>),
-        _vessel: [BorrowedFd<'_>; 2],
-        _stub: Range<u64>,
-    ) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Has the thaw put `bytes` back into a pipe or socket. See [`Command::Requeue`].
-    fn requeue(
-        &mut self,
-        _session: u32,
-        _file: BorrowedFd<'_>,
-        _is_last: bool,
-        _bytes: &[u8],
-    ) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Returns the open file of the mapping at `start`. See [`Command::InFlight`].
-    fn mapped_file(&mut self, _pid: u32, _start: u64) -> Result<OwnedFd, KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Takes a lock for a frozen process, although another owner holds it. See [`Command::Restore`].
-    fn duplicate_lock(
-        &mut self,
-        _session: u32,
-        _pid: u32,
-        _file: BorrowedFd<'_>,
-        _lock: &FileLock,
-    ) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Moves a new connection into the accept queue of `listener`. See [`Command::Enqueue`].
-    fn enqueue(
-        &mut self,
-        _socket: BorrowedFd<'_>,
-        _listener: BorrowedFd<'_>,
-    ) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Leaves an IP socket of the frozen processes on this host, untouched by later captures.
-    fn stay(&mut self, _session: u32, _socket: BorrowedFd<'_>) -> Result<(), KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Returns for how many bytes of input a task waits on `file`. See [`Command::Demand`].
-    fn demand(&mut self, _file: BorrowedFd<'_>) -> Result<u64, KernelError> {
-        Err(io::Error::from(io::ErrorKind::Unsupported).into())
-    }
-    /// Receives pages for the vessel `pid` from `socket` until the stream ends. Fails once the session has received
-    /// more than `most` pages.
-    fn receive_pages(
-        &mut self,
-        session: u32,
-        pid: u32,
-        socket: BorrowedFd<'_>,
-        most: u64,
-    ) -> Result<PageTotals, KernelError>;
-    /// Adds the vessel `pid`, whose stub occupies the address range `stub`, to a destination session.
-    fn vessel(&mut self, session: u32, pid: u32, stub: Range<u64>) -> Result<(), KernelError>;
-    /// Makes vessel threads share state with other threads, as the [`pmig_wire::thread::Apart`] `records` specify.
-    fn share(&mut self, session: u32, records: &[u8]) -> Result<(), KernelError>;
-    /// Restores the state in `records` into the frozen vessel `pid`.
-    fn restore(&mut self, session: u32, pid: u32, records: &[u8]) -> Result<(), KernelError>;
-    /// The point of no return: the session outlives its owner from here on.
-    fn commit(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Kills all tasks of the session and ends it.
-    fn kill(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Lists all sessions of the module.
-    fn status(&mut self) -> Result<Vec<SessionInfo>, KernelError>;
-    /// Probes the restart block of a frozen process that is blocked in a system call of `kind`, so that the module can
-    /// restart such calls.
-    fn harvest(&mut self, session: u32, pid: u32, kind: RestartKind) -> Result<(), KernelError>;
-    /// Takes over a committed session whose owner is gone.
-    fn adopt(&mut self, session: u32) -> Result<(), KernelError>;
-    /// Drops packets to and from `addresses` until the session ends. IPv4 addresses are given as IPv4-mapped.
-    fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError>;
-    /// Restores the socket state in `records`: a TCP connection in repair mode, or the queued datagrams of a UDP
-    /// socket.
-    fn socket(
-        &mut self,
-        session: u32,
-        socket: BorrowedFd<'_>,
-        records: &[u8],
-    ) -> Result<(), KernelError>;
-    /// Announces the addresses of an interface to its neighbours.
-    fn announce(&mut self, interface: u32) -> Result<(), KernelError>;
-}
+pub use commands::Device;
+pub use commands::Kernel;
 
 /// The module's reply to [`Kernel::hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]

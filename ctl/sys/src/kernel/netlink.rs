@@ -11,7 +11,6 @@ use crate::kernel::Device;
 use crate::kernel::Kernel;
 use crate::kernel::KernelError;
 use crate::kernel::ModuleInfo;
-use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
 use neli::consts::genl::CtrlAttr;
 use neli::consts::genl::CtrlCmd;
@@ -21,33 +20,22 @@ use neli::consts::socket::NlFamily;
 use neli::socket::NlSocket;
 use neli::utils::Groups;
 use pmig_proto::MigrationId;
-use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
 use pmig_wire::netlink::FAMILY;
-use pmig_wire::pages::tracker::NO_DEVICE;
-use pmig_wire::pages::PageRange;
 use pmig_wire::record::Reader;
-use pmig_wire::thread::RestartKind;
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
-use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
-use std::time::Duration;
-use zerocopy::IntoBytes;
 
 /// A dump datagram has up to 64 KiB, and an error echoes the request before its extack message.
 const RECEIVE_BUFFER: usize = 256 * 1024;
 /// `SO_RCVBUF` of the socket.
 const SOCKET_BUFFER: usize = 1024 * 1024;
-/// Maximum payload of a request attribute, whose length field has 16 bits.
-const MAX_ATTRIBUTE: usize = 60 * 1024;
 /// Maximum size of a record stream. A larger one means that the module is malfunctioning.
 const MAX_RECORDS: usize = 256 * 1024 * 1024;
 
@@ -101,7 +89,7 @@ impl NetlinkKernel {
     /// Connects, and checks that the module is loaded and [usable](ModuleInfo::is_usable).
     pub fn connect() -> Result<Self, KernelError> {
         let mut kernel = Self::connect_any_version()?;
-        let greeting = kernel.hello()?;
+        let greeting = kernel.greet()?;
         if !greeting.is_usable() {
             let ModuleInfo { version, abi, .. } = greeting;
             return Err(KernelError::Version { version, abi });
@@ -206,8 +194,39 @@ impl NetlinkKernel {
         }
     }
 
+    /// See [`Kernel::hello`].
+    pub(super) fn greet(&mut self) -> Result<ModuleInfo, KernelError> {
+        if let Some(greeting) = self.greeting.take() {
+            return Ok(greeting);
+        }
+        self.call(Request::new(Command::Hello), |attributes| {
+            Some(ModuleInfo {
+                abi: attributes.u32(Attribute::Abi)?,
+                version: attributes.string(Attribute::ModuleVersion)?,
+                release: attributes.string(Attribute::Release)?,
+                harvested: attributes.u32(Attribute::Harvested).unwrap_or(0),
+            })
+        })
+    }
+
+    /// See [`Kernel::status`].
+    pub(super) fn sessions(&mut self) -> Result<Vec<SessionInfo>, KernelError> {
+        let mut sessions = Vec::new();
+        self.exchange(
+            self.family,
+            NlmF::DUMP,
+            Request::new(Command::Status),
+            |attributes| {
+                sessions.push(session_info(&attributes).ok_or("a session without its attributes")?);
+                Ok(())
+            },
+        )
+        .map_err(|problem| problem.of(Command::Status))?;
+        Ok(sessions)
+    }
+
     /// Sends a command that has one reply, and decodes the reply with `read`.
-    fn call<T>(
+    pub(super) fn call<T>(
         &mut self,
         request: Request,
         read: impl Fn(&Attributes) -> Option<T>,
@@ -227,7 +246,7 @@ impl NetlinkKernel {
 
     /// Sends a command for which the module installs a file descriptor in this process, and returns that.
     #[expect(unsafe_code)]
-    fn call_for_descriptor(&mut self, request: Request) -> Result<OwnedFd, KernelError> {
+    pub(super) fn call_for_descriptor(&mut self, request: Request) -> Result<OwnedFd, KernelError> {
         let number = self.call(request, |attributes| attributes.u32(Attribute::Socket))?;
         // SAFETY: the module has just installed this descriptor and names it only in this reply (kmod/pmig.yaml), so
         // nothing else owns it.
@@ -241,14 +260,14 @@ impl NetlinkKernel {
     }
 
     /// Sends a command that has no reply.
-    fn execute(&mut self, request: Request) -> Result<(), KernelError> {
+    pub(super) fn execute(&mut self, request: Request) -> Result<(), KernelError> {
         let command = request.command;
         self.exchange(self.family, NlmF::ACK, request, |_| Ok(()))
             .map_err(|problem| problem.of(command))
     }
 
     /// Sends a dump request and returns the concatenated records.
-    fn records(&mut self, request: Request) -> Result<Vec<u8>, KernelError> {
+    pub(super) fn records(&mut self, request: Request) -> Result<Vec<u8>, KernelError> {
         let command = request.command;
         let mut records = Vec::new();
         self.exchange(self.family, NlmF::DUMP, request, |attributes| {
@@ -268,367 +287,9 @@ impl NetlinkKernel {
 }
 
 impl Kernel for NetlinkKernel {
-    fn hello(&mut self) -> Result<ModuleInfo, KernelError> {
-        if let Some(greeting) = self.greeting.take() {
-            return Ok(greeting);
-        }
-        self.call(Request::new(Command::Hello), |attributes| {
-            Some(ModuleInfo {
-                abi: attributes.u32(Attribute::Abi)?,
-                version: attributes.string(Attribute::ModuleVersion)?,
-                release: attributes.string(Attribute::Release)?,
-                harvested: attributes.u32(Attribute::Harvested).unwrap_or(0),
-            })
-        })
+    fn netlink(&mut self) -> Result<&mut NetlinkKernel, KernelError> {
+        Ok(self)
     }
-
-    fn survey(&mut self, pids: &[u32]) -> Result<Vec<u8>, KernelError> {
-        self.records(Request::new(Command::Survey).u32s(Attribute::Pids, pids))
-    }
-
-    fn session_new(&mut self, role: Role, migration: MigrationId) -> Result<u32, KernelError> {
-        let request = Request::new(Command::SessionNew)
-            .attribute(Attribute::Role, vec![role as u8])
-            .attribute(Attribute::Migration, migration.as_bytes().to_vec());
-        self.call(request, |attributes| {
-            attributes
-                .u32(Attribute::Session)
-                .filter(|session| *session != 0)
-        })
-    }
-
-    fn session_end(&mut self, session: u32) -> Result<(), KernelError> {
-        self.execute(Request::session(Command::SessionEnd, session))
-    }
-
-    fn freeze(
-        &mut self,
-        session: u32,
-        pids: &[u32],
-        deadline: Duration,
-    ) -> Result<u32, KernelError> {
-        let milliseconds = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX);
-        let request = Request::session(Command::Freeze, session)
-            .u32s(Attribute::Pids, pids)
-            .u32(Attribute::DeadlineMs, milliseconds);
-        self.call(request, |attributes| attributes.u32(Attribute::Threads))
-    }
-
-    fn thaw(&mut self, session: u32) -> Result<(), KernelError> {
-        match self.execute(Request::session(Command::Thaw, session)) {
-            // Only the reply may have been lost: if the session is gone, its tasks were thawed.
-            Err(KernelError::Io(_))
-                if self
-                    .status()
-                    .is_ok_and(|all| all.iter().all(|one| one.session != session)) =>
-            {
-                Ok(())
-            }
-            answer => answer,
-        }
-    }
-
-    fn capture(&mut self, session: u32, pids: &[u32]) -> Result<Vec<u8>, KernelError> {
-        self.records(Request::session(Command::Capture, session).u32s(Attribute::Pids, pids))
-    }
-
-    fn send_pages(
-        &mut self,
-        session: u32,
-        pid: u32,
-        socket: BorrowedFd<'_>,
-        ranges: &[PageRange],
-        last: bool,
-    ) -> Result<PageTotals, KernelError> {
-        let descriptor = descriptor_number(socket);
-        let mut totals = PageTotals::default();
-        let mut chunks = ranges
-            .chunks(MAX_ATTRIBUTE / size_of::<PageRange>())
-            .peekable();
-        loop {
-            let chunk = chunks.next().unwrap_or(&[]);
-            let is_last = chunks.peek().is_none();
-            if chunk.is_empty() && !last {
-                return Ok(totals);
-            }
-            let mut request = Request::session(Command::SendPages, session)
-                .u32(Attribute::Pid, pid)
-                .u32(Attribute::Socket, descriptor)
-                .attribute(Attribute::Ranges, chunk.as_bytes().to_vec());
-            if is_last && last {
-                request = request.attribute(Attribute::Last, Vec::new());
-            }
-            totals.add(self.call(request, page_totals)?);
-            if is_last {
-                return Ok(totals);
-            }
-        }
-    }
-
-    fn watch(
-        &mut self,
-        session: u32,
-        pid: u32,
-        device: BorrowedFd<'_>,
-    ) -> Result<OwnedFd, KernelError> {
-        let request = Request::session(Command::Watch, session)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Socket, descriptor_number(device));
-        self.call_for_descriptor(request)
-    }
-
-    fn track(&mut self, session: u32, pid: u32) -> Result<OwnedFd, KernelError> {
-        let request = Request::session(Command::Watch, session)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Socket, NO_DEVICE);
-        self.call_for_descriptor(request)
-    }
-
-    fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError> {
-        let request = Request::session(Command::Keep, session)
-            .u32(Attribute::Socket, descriptor_number(file));
-        self.call(request, |attributes| attributes.u32(Attribute::Kind))
-    }
-
-    fn in_flight(&mut self, socket: BorrowedFd<'_>, index: u32) -> Result<OwnedFd, KernelError> {
-        let request = Request::new(Command::InFlight)
-            .u32(Attribute::Socket, descriptor_number(socket))
-            .u32(Attribute::Kind, index);
-        self.call_for_descriptor(request)
-    }
-
-    fn deputy(
-        &mut self,
-        session: u32,
-        pid: u32,
-        [program, socket]: [BorrowedFd<'_>; 2],
-        arguments: &[u8],
-    ) -> Result<(), KernelError> {
-        let request = Request::session(Command::Deputy, session)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Socket, descriptor_number(socket))
-            .u32(Attribute::Program, descriptor_number(program))
-            .attribute(Attribute::Arguments, arguments.to_vec());
-        self.execute(request)
-    }
-
-    fn recall(&mut self, session: u32, recall: super::Recall<'_>) -> Result<(), KernelError> {
-        let ([vessel, control], [program, socket]) = (recall.vessel, recall.deputy);
-        let request = Request::session(Command::Recall, session)
-            .u32(Attribute::Pid, recall.pid)
-            .u64(Attribute::StubStart, recall.stub.start)
-            .u64(Attribute::StubEnd, recall.stub.end)
-            .u32(Attribute::VesselProgram, descriptor_number(vessel))
-            .u32(Attribute::Control, descriptor_number(control))
-            .u32(Attribute::Socket, descriptor_number(socket))
-            .u32(Attribute::Program, descriptor_number(program))
-            .attribute(Attribute::Arguments, recall.arguments.to_vec());
-        self.execute(request)
-    }
-
-    fn convert(
-        &mut self,
-        session: u32,
-        (pid, donor): (u32, Option<u32>),
-        [program, control]: [BorrowedFd<'_>; 2],
-        stub: Range<u64>,
-    ) -> Result<(), KernelError> {
-        let request = match donor {
-            Some(donor) => Request::session(Command::Convert, session).u32(Attribute::Tid, donor),
-            None => Request::session(Command::Recall, session),
-        };
-        let request = request
-            .u32(Attribute::Pid, pid)
-            .u64(Attribute::StubStart, stub.start)
-            .u64(Attribute::StubEnd, stub.end)
-            .u32(Attribute::VesselProgram, descriptor_number(program))
-            .u32(Attribute::Control, descriptor_number(control))
-            .attribute(Attribute::Arguments, b"pmig-vessel\0".to_vec());
-        self.execute(request)
-    }
-
-    fn requeue(
-        &mut self,
-        session: u32,
-        file: BorrowedFd<'_>,
-        is_last: bool,
-        bytes: &[u8],
-    ) -> Result<(), KernelError> {
-        let request = Request::session(Command::Requeue, session)
-            .u32(Attribute::Socket, descriptor_number(file))
-            .attribute(Attribute::Records, bytes.to_vec());
-        self.execute(match is_last {
-            true => request.attribute(Attribute::Last, Vec::new()),
-            false => request,
-        })
-    }
-
-    fn mapped_file(&mut self, pid: u32, start: u64) -> Result<OwnedFd, KernelError> {
-        let request = Request::new(Command::InFlight).u32(Attribute::Pid, pid);
-        self.call_for_descriptor(request.u64(Attribute::Bytes, start))
-    }
-
-    fn duplicate_lock(
-        &mut self,
-        session: u32,
-        pid: u32,
-        file: BorrowedFd<'_>,
-        lock: &FileLock,
-    ) -> Result<(), KernelError> {
-        let scratch = crate::memory::memfd(c"pmig-lock", false)?;
-        let request = Request::session(Command::Restore, session)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Socket, descriptor_number(file))
-            .u32(Attribute::Control, descriptor_number(scratch.as_fd()))
-            .attribute(Attribute::Ranges, lock.as_bytes().to_vec());
-        self.execute(request)
-    }
-
-    fn track_shmem(&mut self) -> Result<OwnedFd, KernelError> {
-        self.call_for_descriptor(Request::new(Command::TrackShmem))
-    }
-
-    fn give_mm(&mut self, session: u32, donor: u32, vessel: u32) -> Result<(), KernelError> {
-        let request = Request::session(Command::GiveMm, session)
-            .u32(Attribute::Pid, donor)
-            .u32(Attribute::Tid, vessel);
-        self.execute(request)
-    }
-
-    fn enqueue(
-        &mut self,
-        socket: BorrowedFd<'_>,
-        listener: BorrowedFd<'_>,
-    ) -> Result<(), KernelError> {
-        let request = Request::new(Command::Enqueue)
-            .u32(Attribute::Socket, descriptor_number(socket))
-            .u32(Attribute::Listener, descriptor_number(listener));
-        self.execute(request)
-    }
-
-    fn stay(&mut self, session: u32, socket: BorrowedFd<'_>) -> Result<(), KernelError> {
-        let request = Request::session(Command::Stay, session)
-            .u32(Attribute::Socket, descriptor_number(socket));
-        self.execute(request)
-    }
-
-    fn demand(&mut self, file: BorrowedFd<'_>) -> Result<u64, KernelError> {
-        let request = Request::new(Command::Demand).u32(Attribute::Socket, descriptor_number(file));
-        self.call(request, |attributes| attributes.u64(Attribute::Bytes))
-    }
-
-    fn kept(&mut self, session: u32, number: u32) -> Result<OwnedFd, KernelError> {
-        let request = Request::session(Command::Kept, session).u32(Attribute::Kind, number);
-        self.call_for_descriptor(request)
-    }
-
-    fn receive_pages(
-        &mut self,
-        session: u32,
-        pid: u32,
-        socket: BorrowedFd<'_>,
-        most: u64,
-    ) -> Result<PageTotals, KernelError> {
-        let request = Request::session(Command::ReceivePages, session)
-            .u64(Attribute::Pages, most)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Socket, descriptor_number(socket));
-        self.call(request, page_totals)
-    }
-
-    fn vessel(&mut self, session: u32, pid: u32, stub: Range<u64>) -> Result<(), KernelError> {
-        let request = Request::session(Command::Vessel, session)
-            .u32(Attribute::Pid, pid)
-            .u64(Attribute::StubStart, stub.start)
-            .u64(Attribute::StubEnd, stub.end);
-        self.execute(request)
-    }
-
-    fn share(&mut self, session: u32, records: &[u8]) -> Result<(), KernelError> {
-        for chunk in record_chunks(records)? {
-            let request = Request::session(Command::Share, session);
-            self.execute(request.attribute(Attribute::Records, chunk.to_vec()))?;
-        }
-        Ok(())
-    }
-
-    fn restore(&mut self, session: u32, pid: u32, records: &[u8]) -> Result<(), KernelError> {
-        for chunk in record_chunks(records)? {
-            let request = Request::session(Command::Restore, session)
-                .u32(Attribute::Pid, pid)
-                .attribute(Attribute::Records, chunk.to_vec());
-            self.execute(request)?;
-        }
-        Ok(())
-    }
-
-    fn commit(&mut self, session: u32) -> Result<(), KernelError> {
-        self.execute(Request::session(Command::Commit, session))
-    }
-
-    fn kill(&mut self, session: u32) -> Result<(), KernelError> {
-        self.execute(Request::session(Command::Kill, session))
-    }
-
-    fn status(&mut self) -> Result<Vec<SessionInfo>, KernelError> {
-        let mut sessions = Vec::new();
-        self.exchange(
-            self.family,
-            NlmF::DUMP,
-            Request::new(Command::Status),
-            |attributes| {
-                sessions.push(session_info(&attributes).ok_or("a session without its attributes")?);
-                Ok(())
-            },
-        )
-        .map_err(|problem| problem.of(Command::Status))?;
-        Ok(sessions)
-    }
-
-    fn harvest(&mut self, session: u32, pid: u32, kind: RestartKind) -> Result<(), KernelError> {
-        let request = Request::session(Command::Harvest, session)
-            .u32(Attribute::Pid, pid)
-            .u32(Attribute::Kind, kind as u32);
-        self.execute(request)
-    }
-
-    fn adopt(&mut self, session: u32) -> Result<(), KernelError> {
-        self.execute(Request::session(Command::Adopt, session))
-    }
-
-    fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError> {
-        let request = Request::session(Command::Hold, session);
-        self.execute(request.attribute(Attribute::Addresses, addresses.concat()))
-    }
-
-    fn socket(
-        &mut self,
-        session: u32,
-        socket: BorrowedFd<'_>,
-        records: &[u8],
-    ) -> Result<(), KernelError> {
-        let request = Request::session(Command::Socket, session)
-            .u32(Attribute::Socket, descriptor_number(socket))
-            .attribute(Attribute::Records, records.to_vec());
-        self.execute(request)
-    }
-
-    fn next_timer_id(&mut self, pid: u32, id: u32) -> Result<(), KernelError> {
-        let request = Request::new(Command::NextTimerId).u32(Attribute::Pid, pid);
-        self.execute(request.u32(Attribute::TimerId, id))
-    }
-
-    fn announce(&mut self, interface: u32) -> Result<(), KernelError> {
-        self.execute(Request::new(Command::Announce).u32(Attribute::Interface, interface))
-    }
-}
-
-fn page_totals(attributes: &Attributes) -> Option<PageTotals> {
-    Some(PageTotals {
-        pages: attributes.u64(Attribute::Pages)?,
-        zero_pages: attributes.u64(Attribute::ZeroPages).unwrap_or(0),
-        bytes: attributes.u64(Attribute::Bytes)?,
-    })
 }
 
 fn session_info(attributes: &Attributes) -> Option<SessionInfo> {
@@ -641,41 +302,6 @@ fn session_info(attributes: &Attributes) -> Option<SessionInfo> {
         threads: attributes.u32(Attribute::Threads).unwrap_or(0),
         owned: attributes.u8(Attribute::Owned).unwrap_or(0) != 0,
     })
-}
-
-/// Splits a record stream at record boundaries into chunks that each fit into one attribute.
-fn record_chunks(records: &[u8]) -> Result<Vec<&[u8]>, KernelError> {
-    let malformed = KernelError::Malformed {
-        command: Command::Restore,
-        problem: "not a record stream",
-    };
-    let mut chunks = Vec::new();
-    let mut start = 0usize;
-    let mut end = 0usize;
-    for record in Reader::new(records) {
-        let Ok(record) = record else {
-            return Err(malformed);
-        };
-        let length = record.bytes.len();
-        if end.saturating_sub(start).saturating_add(length) > MAX_ATTRIBUTE {
-            chunks.extend(records.get(start..end));
-            start = end;
-        }
-        end = end.saturating_add(length);
-    }
-    // The reader skips unknown non-critical records, and then the chunks would not end at record boundaries.
-    if end != records.len() {
-        return Err(malformed);
-    }
-    if start < end {
-        chunks.extend(records.get(start..end));
-    }
-    Ok(chunks)
-}
-
-fn descriptor_number(socket: BorrowedFd<'_>) -> u32 {
-    // A borrowed descriptor is never negative.
-    u32::try_from(socket.as_raw_fd()).unwrap_or(u32::MAX)
 }
 
 fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {

@@ -20,6 +20,8 @@ use pmig_wire::netlink::VERSION;
 use std::fmt;
 use std::io;
 use std::io::Cursor;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
 
 /// The generic netlink controller, which resolves family names to IDs.
 pub(crate) const CONTROL_FAMILY: u16 = libc::GENL_ID_CTRL as u16;
@@ -58,21 +60,25 @@ impl Request {
         self
     }
 
-    pub(crate) fn attribute(self, name: Attribute, value: Vec<u8>) -> Self {
-        self.raw_attribute(name as u16, value)
+    pub(crate) fn attribute(self, name: Attribute, value: impl Into<Vec<u8>>) -> Self {
+        self.raw_attribute(name as u16, value.into())
+    }
+
+    pub(crate) fn fd(self, name: Attribute, file: BorrowedFd<'_>) -> Self {
+        self.attribute(name, file.as_raw_fd().to_ne_bytes())
     }
 
     pub(crate) fn u32(self, name: Attribute, value: u32) -> Self {
-        self.attribute(name, value.to_ne_bytes().to_vec())
+        self.attribute(name, value.to_ne_bytes())
     }
 
     pub(crate) fn u32s(self, name: Attribute, values: &[u32]) -> Self {
         let bytes = values.iter().flat_map(|value| value.to_ne_bytes());
-        self.attribute(name, bytes.collect())
+        self.attribute(name, Vec::from_iter(bytes))
     }
 
     pub(crate) fn u64(self, name: Attribute, value: u64) -> Self {
-        self.attribute(name, value.to_ne_bytes().to_vec())
+        self.attribute(name, value.to_ne_bytes())
     }
 
     pub(crate) fn encode(
