@@ -4,11 +4,11 @@
 //! A file server sees only the fsuid, the fsgid and the groups, and may squash root. A local file system also honours
 //! capabilities.
 
-use crate::check_errno;
 use crate::id_ranges::IdRanges;
 use crate::process::set_thread_groups;
 use linux_raw_sys::general as uapi;
 use nix::unistd;
+use rustix::thread::CapabilitySet;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;
@@ -72,29 +72,16 @@ pub struct CredentialsGuard {
     thread: PhantomData<*const ()>,
 }
 
-/// Makes `call`, which is `capget` or `capset`, for the effective, permitted and inheritable set: low words, then high ones.
-fn capabilities(call: libc::c_long, sets: &mut [u32; 6]) -> io::Result<()> {
-    let mut header = [uapi::_LINUX_CAPABILITY_VERSION_3, 0];
-    // SAFETY: both arrays have the layout of this version, and outlive the call.
-    check_errno(unsafe { libc::syscall(call, header.as_mut_ptr(), sets.as_mut_ptr()) }).map(drop)
-}
-
 /// Returns the effective capabilities of the calling thread.
 pub fn effective_capabilities() -> io::Result<u64> {
-    let mut sets = [0; 6];
-    capabilities(libc::SYS_capget, &mut sets)?;
-    Ok(u64::from(sets[3]) << 32 | u64::from(sets[0]))
+    Ok(rustix::thread::capabilities(None)?.effective.bits())
 }
 
 /// Sets the effective capabilities of the calling thread, as far as they are permitted.
 pub fn set_effective_capabilities(effective: u64) -> io::Result<()> {
-    let mut sets = [0; 6];
-    capabilities(libc::SYS_capget, &mut sets)?;
-    (sets[0], sets[3]) = (
-        effective as u32 & sets[1],
-        (effective >> 32) as u32 & sets[4],
-    );
-    capabilities(libc::SYS_capset, &mut sets)
+    let mut sets = rustix::thread::capabilities(None)?;
+    sets.effective = CapabilitySet::from_bits_retain(effective) & sets.permitted;
+    Ok(rustix::thread::set_capabilities(None, sets)?)
 }
 
 impl FileCredentials {
@@ -172,11 +159,9 @@ pub fn within<T>(
 /// Runs `work`. If a thread with a user's IDs and root's privileges is denied, root tries: a file server may trust only root.
 pub fn or_as_root<T>(mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let has_privileges = || {
-        let mut sets = [0; 6];
-        let has_all = capabilities(libc::SYS_capget, &mut sets).is_ok()
-            && [uapi::CAP_DAC_OVERRIDE, uapi::CAP_SYS_RESOURCE]
-                .iter()
-                .all(|one| (sets[0] ^ sets[1]) >> one & 1 == 0);
+        let has_all = rustix::thread::capabilities(None).is_ok_and(|sets| {
+            (sets.effective ^ sets.permitted).bits() & (DAC_OVERRIDE | QUOTAS) == 0
+        });
         has_all && unistd::geteuid().is_root() && !unistd::setfsuid(u32::MAX.into()).is_root()
     };
     match work() {

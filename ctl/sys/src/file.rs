@@ -2,9 +2,12 @@
 //! System calls on files and pipes.
 
 use crate::check_errno;
+use crate::new_fd;
 use libc::EPIOCGPARAMS;
 use linux_raw_sys::general;
 use linux_raw_sys::ioctl;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::FsType;
 use nix::sys::statfs::BTRFS_SUPER_MAGIC;
@@ -12,11 +15,22 @@ use nix::sys::statfs::EXT4_SUPER_MAGIC;
 use nix::sys::statfs::OVERLAYFS_SUPER_MAGIC;
 use nix::sys::statfs::TMPFS_MAGIC;
 use nix::sys::statfs::XFS_SUPER_MAGIC;
+use rustix::fs::inotify;
+use rustix::fs::AtFlags;
+use rustix::fs::FlockOperation;
+use rustix::fs::Mode;
+use rustix::fs::OFlags;
+use rustix::fs::SealFlags;
+use rustix::fs::SeekFrom;
+use rustix::fs::StatVfsMountFlags;
+use rustix::io::Errno;
+use rustix::io::ReadWriteFlags;
+use rustix::pipe::PipeFlags;
+use rustix::pipe::SpliceFlags;
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 
@@ -64,6 +78,9 @@ pub const STATX_MASK: u32 = libc::STATX_BASIC_STATS;
 /// `statx` flags for a file descriptor, bypassing the attribute cache of a network file system.
 pub const STATX_FLAGS: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_FORCE_SYNC;
 
+/// `statx` flags for a file descriptor, without asking the server of a network file system.
+const CACHED: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
+
 impl From<&libc::statx> for Status {
     fn from(status: &libc::statx) -> Self {
         Self {
@@ -109,13 +126,18 @@ impl Status {
     }
 }
 
-fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
+fn raw_statx(directory: i32, path: &CStr, flags: i32, mask: u32) -> io::Result<libc::statx> {
     // SAFETY: the structure has only integer fields, so all zeros is valid.
     let mut status: libc::statx = unsafe { std::mem::zeroed() };
     // SAFETY: the path is NUL-terminated, the structure outlives the call.
-    let result = unsafe { libc::statx(directory, path.as_ptr(), flags, STATX_MASK, &mut status) };
-    check_errno(result.into())?;
-    Ok(Status::from(&status))
+    let result = unsafe { libc::statx(directory, path.as_ptr(), flags, mask, &mut status) };
+    check_errno(result.into()).map(|_| status)
+}
+
+fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
+    Ok(Status::from(&raw_statx(
+        directory, path, flags, STATX_MASK,
+    )?))
 }
 
 /// Returns the status of `path`, or of the symlink itself unless `follow`.
@@ -131,25 +153,12 @@ pub fn status_of(file: BorrowedFd<'_>) -> io::Result<Status> {
 
 /// Like [`status_of`], but does not ask the server of a network file system.
 pub fn status_of_cached(file: BorrowedFd<'_>) -> io::Result<Status> {
-    statx(
-        file.as_raw_fd(),
-        c"",
-        libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC,
-    )
+    statx(file.as_raw_fd(), c"", CACHED)
 }
 
 /// Returns the ID of the mount of an open file. No other mount gets it until the next boot.
 pub fn unique_mount_id(file: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: the structure has only integer fields, so all zeros is valid.
-    let mut status: libc::statx = unsafe { std::mem::zeroed() };
-    let (flags, mask) = (
-        libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC,
-        libc::STATX_MNT_ID_UNIQUE,
-    );
-    // SAFETY: the path is NUL-terminated, the structure outlives the call.
-    let result = unsafe { libc::statx(file.as_raw_fd(), c"".as_ptr(), flags, mask, &mut status) };
-    check_errno(result.into())?;
-    Ok(status.stx_mnt_id)
+    Ok(raw_statx(file.as_raw_fd(), c"", CACHED, libc::STATX_MNT_ID_UNIQUE)?.stx_mnt_id)
 }
 
 /// Like [`status_of_cached`] for a path. It follows no last symlink, and triggers no automount.
@@ -165,47 +174,34 @@ pub fn status_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Status> {
 
 /// Unlinks the non-directory entry `name` of an open directory.
 pub fn unlink_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
-    // SAFETY: the name is NUL-terminated.
-    check_errno(unsafe { libc::unlinkat(directory.as_raw_fd(), name.as_ptr(), 0) }.into())?;
-    Ok(())
+    Ok(rustix::fs::unlinkat(directory, name, AtFlags::empty())?)
 }
 
 /// Returns the seals of a memfd.
 pub fn seals(file: BorrowedFd<'_>) -> io::Result<u32> {
-    // SAFETY: no pointer is passed.
-    let seals = check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) }.into())?;
-    Ok(seals as u32)
+    Ok(rustix::fs::fcntl_get_seals(file)?.bits())
 }
 
 /// Adds seals to a memfd.
 pub fn add_seals(file: BorrowedFd<'_>, seals: u32) -> io::Result<()> {
-    // SAFETY: no pointer is passed.
-    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) }.into())?;
-    Ok(())
+    let seals = SealFlags::from_bits_retain(seals);
+    Ok(rustix::fs::fcntl_add_seals(file, seals)?)
 }
 
 /// Creates a non-blocking pipe. Returns the read end and the write end.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let mut ends = [-1; 2];
-    // SAFETY: `ends` has room for two descriptors.
-    let result = unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC | libc::O_NONBLOCK) };
-    check_errno(result.into())?;
-    // SAFETY: the kernel has just returned these descriptors, so nothing else owns them.
-    Ok(unsafe { (OwnedFd::from_raw_fd(ends[0]), OwnedFd::from_raw_fd(ends[1])) })
+    let flags = PipeFlags::CLOEXEC | PipeFlags::NONBLOCK;
+    Ok(rustix::pipe::pipe_with(flags)?)
 }
 
 /// Returns the capacity of a pipe in bytes.
 pub fn pipe_size(pipe: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: no pointer is passed.
-    let size = check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_GETPIPE_SZ) }.into())?;
-    Ok(size as u64)
+    Ok(rustix::pipe::fcntl_getpipe_size(pipe)? as u64)
 }
 
 /// Sets the capacity of a pipe in bytes.
 pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
-    let size = libc::c_int::try_from(size).map_err(io::Error::other)?;
-    // SAFETY: no pointer is passed.
-    check_errno(unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, size) }.into())?;
+    rustix::pipe::fcntl_setpipe_size(pipe, size as usize)?;
     Ok(())
 }
 
@@ -230,13 +226,7 @@ pub fn has_conflicting_open(file: BorrowedFd<'_>, is_writable: bool) -> io::Resu
 
 /// Returns the ID of the mount that a file is on.
 pub fn mount_id(file: BorrowedFd<'_>) -> io::Result<u64> {
-    let flags = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
-    let mut status = std::mem::MaybeUninit::<libc::statx>::zeroed();
-    let (fd, mask) = (file.as_raw_fd(), libc::STATX_MNT_ID);
-    // SAFETY: the path is NUL-terminated, and `status` has room for the result.
-    check_errno(unsafe { libc::statx(fd, c"".as_ptr(), flags, mask, status.as_mut_ptr()) }.into())?;
-    // SAFETY: it was zeroed, which is valid for its integers.
-    Ok(unsafe { status.assume_init() }.stx_mnt_id)
+    Ok(raw_statx(file.as_raw_fd(), c"", CACHED, libc::STATX_MNT_ID)?.stx_mnt_id)
 }
 
 /// Takes a read lease (`F_SETLEASE`): `open` for writing blocks until `file` is closed, at most for `fs.lease-break-time`.
@@ -256,45 +246,26 @@ pub fn take_read_lease(file: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Returns the number of bytes queued in a pipe.
 pub fn pipe_queued_bytes(pipe: BorrowedFd<'_>) -> io::Result<u64> {
-    let mut count: libc::c_int = 0;
-    // SAFETY: FIONREAD stores one int.
-    check_errno(unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut count) }.into())?;
-    Ok(count as u64)
+    Ok(rustix::io::ioctl_fionread(pipe)?)
 }
 
 /// Returns whether this end of a pipe reports `POLLHUP`.
 pub fn has_hung_up(pipe: BorrowedFd<'_>) -> io::Result<bool> {
-    let mut entry = libc::pollfd {
-        fd: pipe.as_raw_fd(),
-        events: 0,
-        revents: 0,
-    };
-    // SAFETY: one entry, which outlives the call.
-    check_errno(unsafe { libc::poll(&mut entry, 1, 0) }.into())?;
-    Ok(entry.revents & libc::POLLHUP != 0)
+    let mut entry = [PollFd::new(pipe, PollFlags::empty())];
+    nix::poll::poll(&mut entry, 0u8)?;
+    Ok(entry[0]
+        .revents()
+        .is_some_and(|events| events.contains(PollFlags::POLLHUP)))
 }
 
 /// Copies the queued data of the pipe `from` to the pipe `to` without consuming it. Returns the number of bytes.
 pub fn tee(from: BorrowedFd<'_>, to: BorrowedFd<'_>, most: usize) -> io::Result<usize> {
-    // SAFETY: no pointer is passed.
-    let count = check_errno(unsafe {
-        libc::tee(
-            from.as_raw_fd(),
-            to.as_raw_fd(),
-            most,
-            libc::SPLICE_F_NONBLOCK,
-        )
-    } as libc::c_long)?;
-    Ok(count as usize)
+    Ok(rustix::pipe::tee(from, to, most, SpliceFlags::NONBLOCK)?)
 }
 
 /// Reads into `buffer`.
 pub fn read(from: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: the length is that of the buffer.
-    let count = check_errno(unsafe {
-        libc::read(from.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len())
-    } as libc::c_long)?;
-    Ok(count as usize)
+    Ok(rustix::io::read(from, buffer)?)
 }
 
 /// Opens a file handle with `O_PATH` on the file system of `mount`.
@@ -303,17 +274,15 @@ pub fn open_by_handle(mount: BorrowedFd<'_>, kind: i32, bytes: &[u8]) -> io::Res
     handle.extend(kind.to_ne_bytes());
     handle.extend(bytes);
     let how = libc::O_PATH | libc::O_CLOEXEC;
-    // SAFETY: `handle` is a `struct file_handle` with a matching `handle_bytes`, and outlives the call.
-    let fd = check_errno(unsafe {
-        libc::syscall(
+    // SAFETY: `handle` is a `struct file_handle` with a matching `handle_bytes`, and outlives the call. It returns a new descriptor.
+    unsafe {
+        new_fd(libc::syscall(
             libc::SYS_open_by_handle_at,
             mount.as_raw_fd(),
             handle.as_mut_ptr(),
             how,
-        )
-    })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+        ))
+    }
 }
 
 /// Returns the type and bytes of the file handle of `path`, following symlinks.
@@ -349,11 +318,8 @@ pub fn handle_of(path: &CStr) -> io::Result<(i32, Vec<u8>)> {
 
 /// Adds or changes an inotify watch. Returns its watch descriptor.
 pub fn inotify_watch(instance: BorrowedFd<'_>, path: &CStr, mask: u32) -> io::Result<u32> {
-    // SAFETY: the path is NUL-terminated.
-    let number = check_errno(
-        unsafe { libc::inotify_add_watch(instance.as_raw_fd(), path.as_ptr(), mask) }.into(),
-    )?;
-    Ok(number as u32)
+    let mask = inotify::WatchFlags::from_bits_retain(mask);
+    Ok(inotify::add_watch(instance, path, mask)? as u32)
 }
 
 /// Calls `fanotify_mark(2)` on `path`. `how` holds `FAN_MARK_*` flags.
@@ -461,10 +427,7 @@ pub fn epoll_polling(set: BorrowedFd<'_>) -> io::Result<Option<[u8; 8]>> {
 /// Makes a timerfd account for pending expirations and rearm itself, as a side effect of `timerfd_gettime(2)`. A reader
 /// sees no difference.
 pub fn settle_timer(timer: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: the structure has only integer fields, so all zeros is valid.
-    let mut now: libc::itimerspec = unsafe { std::mem::zeroed() };
-    // SAFETY: the structure outlives the call.
-    check_errno(unsafe { libc::timerfd_gettime(timer.as_raw_fd(), &mut now) }.into())?;
+    rustix::time::timerfd_gettime(timer)?;
     Ok(())
 }
 
@@ -486,15 +449,15 @@ pub fn may_be_shared(file: BorrowedFd<'_>) -> bool {
 
 /// Writes at `offset`, or atomically at the end of the file. Returns the count.
 pub fn write_at(file: BorrowedFd<'_>, data: &[u8], offset: Option<u64>) -> io::Result<usize> {
-    let part = libc::iovec {
-        iov_base: data.as_ptr().cast_mut().cast(),
-        iov_len: data.len(),
-    };
-    let flags = offset.map_or(libc::RWF_APPEND, |_| 0);
+    let flags = offset.map_or(ReadWriteFlags::APPEND, |_| ReadWriteFlags::empty());
+    // -1 would mean the file's position.
     let offset = libc::off_t::try_from(offset.unwrap_or(0)).map_err(io::Error::other)?;
-    // SAFETY: the vector describes `data`, which is only read.
-    let count = unsafe { libc::pwritev2(file.as_raw_fd(), &part, 1, offset, flags) };
-    Ok(check_errno(count as libc::c_long)? as usize)
+    Ok(rustix::io::pwritev2(
+        file,
+        &[io::IoSlice::new(data)],
+        offset as u64,
+        flags,
+    )?)
 }
 
 /// An entry of a directory: `d_ino`, `d_off`, `d_type` and the name.
@@ -531,12 +494,11 @@ pub fn entries(directory: BorrowedFd<'_>, offset: i64) -> io::Result<Vec<Directo
 /// Takes an exclusive or a shared `flock` lock without waiting, or with `None` releases it.
 pub fn flock(file: BorrowedFd<'_>, is_exclusive: Option<bool>) -> io::Result<()> {
     let how = match is_exclusive {
-        Some(true) => libc::LOCK_EX,
-        Some(false) => libc::LOCK_SH,
-        None => libc::LOCK_UN,
+        Some(true) => FlockOperation::NonBlockingLockExclusive,
+        Some(false) => FlockOperation::NonBlockingLockShared,
+        None => FlockOperation::NonBlockingUnlock,
     };
-    // SAFETY: no pointer is passed.
-    check_errno(unsafe { libc::flock(file.as_raw_fd(), how | libc::LOCK_NB) }.into()).map(drop)
+    Ok(rustix::fs::flock(file, how)?)
 }
 
 const HOMEFS_LOCKS_SIZE: usize = 16_000;
@@ -570,25 +532,16 @@ pub fn homefs_call(file: BorrowedFd<'_>, command: u32, argument: i32) -> io::Res
 
 /// Flushes an open file's data and metadata to storage.
 pub fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: no pointer is passed.
-    check_errno(unsafe { libc::fsync(file.as_raw_fd()) }.into())?;
-    Ok(())
+    Ok(rustix::fs::fsync(file)?)
 }
 
 /// Returns the next offset at or after `offset` that holds data, or a hole if `hole`. Returns `None` at the end of the
 /// file.
 pub fn seek_content(file: BorrowedFd<'_>, offset: u64, hole: bool) -> io::Result<Option<u64>> {
-    let offset = libc::off_t::try_from(offset).map_err(io::Error::other)?;
-    let whence = if hole {
-        libc::SEEK_HOLE
-    } else {
-        libc::SEEK_DATA
-    };
-    // SAFETY: no pointer is passed.
-    match check_errno(unsafe { libc::lseek(file.as_raw_fd(), offset, whence) }) {
-        Ok(found) => Ok(Some(found as u64)),
-        Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(None),
-        Err(error) => Err(error),
+    let from = if hole { SeekFrom::Hole } else { SeekFrom::Data };
+    match rustix::fs::seek(file, from(offset)) {
+        Err(Errno::NXIO) => Ok(None),
+        found => Ok(Some(found?)),
     }
 }
 
@@ -605,13 +558,10 @@ pub struct MountFlags {
 
 /// Returns the restrictions and free space of the mount that contains `path`.
 pub fn mount_flags(path: &CStr) -> io::Result<MountFlags> {
-    // SAFETY: the structure has only integer fields, so all zeros is valid.
-    let mut status: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the path is NUL-terminated, the structure outlives the call.
-    check_errno(unsafe { libc::statvfs(path.as_ptr(), &mut status) }.into())?;
+    let status = rustix::fs::statvfs(path)?;
     Ok(MountFlags {
-        read_only: status.f_flag & libc::ST_RDONLY != 0,
-        no_exec: status.f_flag & libc::ST_NOEXEC != 0,
+        read_only: status.f_flag.contains(StatVfsMountFlags::RDONLY),
+        no_exec: status.f_flag.contains(StatVfsMountFlags::NOEXEC),
         free: status.f_bavail.saturating_mul(status.f_frsize),
     })
 }
@@ -619,14 +569,6 @@ pub fn mount_flags(path: &CStr) -> io::Result<MountFlags> {
 /// Returns whether opening the file for writing fails with `ETXTBSY`. Opens it briefly, and changes nothing.
 pub fn is_busy(path: &CStr) -> bool {
     let flags =
-        libc::O_WRONLY | libc::O_NONBLOCK | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NOFOLLOW;
-    // SAFETY: the path is NUL-terminated.
-    match check_errno(unsafe { libc::open(path.as_ptr(), flags) }.into()) {
-        Ok(fd) => {
-            // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-            drop(unsafe { OwnedFd::from_raw_fd(fd as i32) });
-            false
-        }
-        Err(error) => error.raw_os_error() == Some(libc::ETXTBSY),
-    }
+        OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    rustix::fs::open(path, flags, Mode::empty()).err() == Some(Errno::TXTBSY)
 }

@@ -52,6 +52,19 @@ pub mod credentials;
 pub mod id_ranges;
 
 use std::io;
+use std::os::fd::FromRawFd;
+use std::os::fd::OwnedFd;
+
+/// Takes ownership of the file descriptor that a system call has returned.
+///
+/// # Safety
+///
+/// `result` is negative, or a descriptor that nothing else owns.
+unsafe fn new_fd(result: impl Into<libc::c_long>) -> io::Result<OwnedFd> {
+    let fd = check_errno(result.into())?;
+    // SAFETY: guaranteed by the caller.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
 
 /// Converts a libc return value into a result, taking the error from `errno`.
 fn check_errno(result: libc::c_long) -> io::Result<libc::c_long> {

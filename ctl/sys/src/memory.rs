@@ -4,6 +4,8 @@
 use crate::check_errno;
 use libc::MFD_EXEC;
 use libc::MFD_NOEXEC_SEAL;
+use rustix::fs::MemfdFlags;
+use rustix::thread::futex;
 use std::ffi::CStr;
 use std::fs::File;
 use std::io;
@@ -11,7 +13,6 @@ use std::ops::Deref;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 use std::ptr::NonNull;
@@ -32,17 +33,12 @@ pub fn sealable_memfd(name: &CStr) -> io::Result<OwnedFd> {
 }
 
 fn memfd_with(name: &CStr, wanted: libc::c_uint) -> io::Result<OwnedFd> {
-    let create = |flags: libc::c_uint| {
-        // SAFETY: the name is NUL-terminated.
-        check_errno(unsafe { libc::memfd_create(name.as_ptr(), flags) }.into())
-    };
-    let fd = create(libc::MFD_CLOEXEC | wanted).or_else(|error| match error.raw_os_error() {
+    let create = |flags| rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC | flags);
+    Ok(match create(MemfdFlags::from_bits_retain(wanted)) {
         // These flags do not exist before Linux 6.3.
-        Some(libc::EINVAL) => create(libc::MFD_CLOEXEC),
-        _ => Err(error),
-    })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+        Err(rustix::io::Errno::INVAL) => create(MemfdFlags::empty())?,
+        file => file?,
+    })
 }
 
 /// An owned memory mapping. Its bytes may change at any time, so they are only copied in and out, or accessed as atomic
@@ -129,9 +125,7 @@ impl SharedMemory {
     /// Creates and maps a zero-filled memfd of `size` bytes.
     pub fn new(name: &CStr, size: usize) -> io::Result<Self> {
         let file = memfd(name, false)?;
-        let length = libc::off_t::try_from(size).map_err(io::Error::other)?;
-        // SAFETY: the descriptor is ours.
-        check_errno(unsafe { libc::ftruncate(file.as_raw_fd(), length) }.into())?;
+        rustix::fs::ftruncate(&file, size as u64)?;
         Self::of_file(file, 0, size)
     }
 
@@ -233,38 +227,19 @@ impl ReclaimableMemory {
 
 /// Waits on the futex `word` while it equals `value`, at most for `timeout`. May return spuriously.
 pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
-    let time = libc::timespec {
-        tv_sec: timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX),
-        tv_nsec: timeout.subsec_nanos().into(),
-    };
-    // SAFETY: the word and the timeout outlive the call.
-    unsafe {
-        libc::syscall(
-            libc::SYS_futex,
-            word.as_ptr(),
-            libc::FUTEX_WAIT,
-            value,
-            ptr::from_ref(&time),
-            0,
-            0,
-        );
-    }
+    // The caller looks at the word again, whatever has ended the wait.
+    let _ = futex::wait(
+        word,
+        futex::Flags::empty(),
+        value,
+        timeout.try_into().ok().as_ref(),
+    );
 }
 
 /// Wakes all waiters on the futex `word`.
 pub fn wake(word: &AtomicU32) {
-    // SAFETY: the word outlives the call, which does not touch it.
-    unsafe {
-        libc::syscall(
-            libc::SYS_futex,
-            word.as_ptr(),
-            libc::FUTEX_WAKE,
-            i32::MAX,
-            0,
-            0,
-            0,
-        )
-    };
+    // It fails only for an invalid address.
+    let _ = futex::wake(word, futex::Flags::empty(), i32::MAX as u32);
 }
 
 /// Returns whether the kernel has `MADV_GUARD_INSTALL`.

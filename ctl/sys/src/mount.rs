@@ -2,6 +2,7 @@
 //! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
 
 use crate::check_errno;
+use crate::new_fd;
 use crate::procfs;
 use linux_raw_sys::general;
 use nix::errno::Errno;
@@ -78,10 +79,10 @@ impl FileSystem {
 
     /// Opens a context for the file system type `kind`.
     pub fn new(kind: &CStr) -> io::Result<Self> {
-        // SAFETY: the name is NUL-terminated and outlives the call. `FSOPEN_CLOEXEC` is 1.
-        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })?;
-        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-        Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
+        // SAFETY: the name is NUL-terminated and outlives the call. `FSOPEN_CLOEXEC` is 1. It returns a new descriptor.
+        Ok(Self(unsafe {
+            new_fd(libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1))
+        }?))
     }
 
     /// Like [`Self::new`], for a file system that the user namespace `owner` is to own. That must own the calling
@@ -167,10 +168,8 @@ impl FileSystem {
     pub fn mount(self, attributes: u64) -> io::Result<OwnedFd> {
         self.fsconfig(Self::FSCONFIG_CMD_CREATE, [None, None], 0)?;
         let system = self.0.as_raw_fd();
-        // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1.
-        let fd = check_errno(unsafe { libc::syscall(libc::SYS_fsmount, system, 1, attributes) })?;
-        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-        Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+        // SAFETY: the descriptor is open. `FSMOUNT_CLOEXEC` is 1. It returns a new descriptor.
+        unsafe { new_fd(libc::syscall(libc::SYS_fsmount, system, 1, attributes)) }
     }
 }
 

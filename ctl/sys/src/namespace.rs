@@ -2,6 +2,7 @@
 //! User namespaces: queries on namespace file descriptors (ioctl_nsfs(2)), and children that run in one.
 
 use crate::check_errno;
+use crate::new_fd;
 use libc::NS_GET_OWNER_UID;
 use libc::NS_GET_USERNS;
 use nix::sched::CloneFlags;
@@ -9,17 +10,14 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 /// Returns the user namespace that owns a namespace.
 pub fn users(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    // SAFETY: the request has no argument.
-    let fd = check_errno(unsafe { libc::ioctl(of.as_raw_fd(), NS_GET_USERNS) }.into())?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: the request has no argument. It returns a new descriptor.
+    unsafe { new_fd(libc::ioctl(of.as_raw_fd(), NS_GET_USERNS)) }
 }
 
 /// Returns the UID of the creator of a user namespace.

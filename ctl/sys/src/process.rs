@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on processes and threads: pidfds, resource limits, scheduling and CPU state.
 
+use crate::new_fd;
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
 use std::sync::OnceLock;
@@ -25,10 +29,8 @@ use crate::procfs;
 
 /// Opens a pidfd for the process `pid`.
 pub fn pidfd_open(pid: u32) -> io::Result<OwnedFd> {
-    // SAFETY: no pointer is passed.
-    let fd = check_errno(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: no pointer is passed. It returns a new descriptor.
+    unsafe { new_fd(libc::syscall(libc::SYS_pidfd_open, pid, 0)) }
 }
 
 /// Returns the number of possible CPUs, by which the kernel sizes per-CPU data. The sysfs list, such as `0-3`, has no
@@ -56,19 +58,21 @@ pub fn copy_descriptor((tid, fd): (u32, u32)) -> io::Result<OwnedFd> {
 pub fn thread_open(tid: u32) -> io::Result<OwnedFd> {
     // `PIDFD_THREAD` of include/uapi/linux/pidfd.h.
     let how = libc::O_EXCL;
-    // SAFETY: no pointer is passed.
-    let fd = check_errno(unsafe { libc::syscall(libc::SYS_pidfd_open, tid, how) })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: no pointer is passed. It returns a new descriptor.
+    unsafe { new_fd(libc::syscall(libc::SYS_pidfd_open, tid, how)) }
 }
 
 /// Duplicates the descriptor `fd` of the process behind a pidfd.
 pub fn pidfd_getfd(process: BorrowedFd<'_>, fd: u32) -> io::Result<OwnedFd> {
-    // SAFETY: no pointer is passed.
-    let fd =
-        check_errno(unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: no pointer is passed. It returns a new descriptor.
+    unsafe {
+        new_fd(libc::syscall(
+            libc::SYS_pidfd_getfd,
+            process.as_raw_fd(),
+            fd,
+            0,
+        ))
+    }
 }
 
 /// The exit information of a pidfd.
@@ -188,14 +192,8 @@ pub fn pidfd_send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()>
 
 /// Waits up to `timeout` for the process to exit, and returns whether it has.
 pub fn pidfd_wait(process: BorrowedFd<'_>, timeout: Duration) -> bool {
-    let mut poll = libc::pollfd {
-        fd: process.as_raw_fd(),
-        events: libc::POLLIN,
-        revents: 0,
-    };
-    let milliseconds = timeout.as_millis().try_into().unwrap_or(i32::MAX);
-    // SAFETY: one entry that outlives the call.
-    unsafe { libc::poll(&mut poll, 1, milliseconds) > 0 && poll.revents != 0 }
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
+    poll(&mut [PollFd::new(process, PollFlags::POLLIN)], timeout) == Ok(1)
 }
 
 /// Sets a resource limit of a process.
@@ -204,18 +202,9 @@ pub fn set_limit(pid: u32, resource: u32, soft: u64, hard: u64) -> io::Result<()
         rlim_cur: soft,
         rlim_max: hard,
     };
-    let none = ptr::null_mut::<libc::rlimit64>();
-    // SAFETY: the limit outlives the call.
-    check_errno(unsafe {
-        libc::syscall(
-            libc::SYS_prlimit64,
-            pid,
-            resource,
-            ptr::from_ref(&limit),
-            none,
-        )
-    })?;
-    Ok(())
+    // SAFETY: the limit outlives the call, and no old one is asked for.
+    let result = unsafe { libc::prlimit64(pid as i32, resource, &limit, ptr::null_mut()) };
+    check_errno(result.into()).map(drop)
 }
 
 /// Returns the soft and hard value of a resource limit of a process.
@@ -224,18 +213,9 @@ pub fn limit(pid: u32, resource: u32) -> io::Result<(u64, u64)> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    let none = ptr::null::<libc::rlimit64>();
-    // SAFETY: the limit outlives the call.
-    check_errno(unsafe {
-        libc::syscall(
-            libc::SYS_prlimit64,
-            pid,
-            resource,
-            none,
-            ptr::from_mut(&mut limit),
-        )
-    })?;
-    Ok((limit.rlim_cur, limit.rlim_max))
+    // SAFETY: the limit outlives the call, and no new one is set.
+    let result = unsafe { libc::prlimit64(pid as i32, resource, ptr::null(), &mut limit) };
+    check_errno(result.into()).map(|_| (limit.rlim_cur, limit.rlim_max))
 }
 
 /// The scheduling parameters of a thread.
@@ -342,15 +322,11 @@ pub fn own_capabilities() -> (u64, u64) {
     static OWN: OnceLock<(u64, u64)> = OnceLock::new();
     *OWN.get_or_init(|| {
         // Unlike a read of procfs, these calls cannot fail for want of a file descriptor.
-        let mut header = [linux_raw_sys::general::_LINUX_CAPABILITY_VERSION_3, 0];
-        // Effective, permitted and inheritable set: the low words, then the high ones.
-        let mut sets = [0u32; 6];
-        // SAFETY: both arrays have the layout of this version, and outlive the call.
-        unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) };
+        let effective = rustix::thread::capabilities(None).map_or(0, |sets| sets.effective.bits());
         // SAFETY: no pointer is passed.
         let is_bounding = |bit: &u64| unsafe { libc::prctl(libc::PR_CAPBSET_READ, *bit) } == 1;
         let bounding = (0..64).filter(is_bounding).map(|bit| 1u64 << bit).sum();
-        (u64::from(sets[3]) << 32 | u64::from(sets[0]), bounding)
+        (effective, bounding)
     })
 }
 

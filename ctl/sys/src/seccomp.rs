@@ -2,9 +2,9 @@
 //! seccomp user notifications (seccomp_unotify(2)).
 
 use crate::check_errno;
+use crate::new_fd;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
 /// The flags of a filter with a listener. A signal does not interrupt a call that the listener has received, and the filter
@@ -30,12 +30,15 @@ pub fn install(program: &[u8]) -> io::Result<OwnedFd> {
         filter: program.as_ptr().cast_mut().cast(),
     };
     let mode = libc::SECCOMP_SET_MODE_FILTER;
-    // SAFETY: the kernel only copies `len` instructions, which the slice has.
-    let fd = check_errno(unsafe {
-        libc::syscall(libc::SYS_seccomp, mode, LISTENER_FLAGS, &raw const program)
-    })?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: the kernel only copies `len` instructions, which the slice has. It returns a new descriptor.
+    unsafe {
+        new_fd(libc::syscall(
+            libc::SYS_seccomp,
+            mode,
+            LISTENER_FLAGS,
+            &raw const program,
+        ))
+    }
 }
 
 /// A system call that waits for its [`Listener`].

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! SELinux contexts, through procfs, selinuxfs and xattrs.
 
-use crate::check_errno;
+use crate::net;
 use crate::procfs;
 use crate::procfs::path::SELF;
 use crate::procfs::path::THREAD_SELF;
@@ -10,7 +10,6 @@ use std::ffi::CStr;
 use std::fmt::Display;
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::LazyLock;
@@ -72,15 +71,10 @@ pub fn set_file(path: &CStr, context: &str) -> io::Result<()> {
 
 /// Returns the context of the peer of a unix socket, if it has one.
 pub fn of_peer(socket: BorrowedFd<'_>) -> io::Result<Option<String>> {
-    let mut buffer = [0u8; pmig_wire::selinux::MAX_CONTEXT + 1];
-    let mut length = buffer.len() as libc::socklen_t;
-    let (fd, place) = (socket.as_raw_fd(), buffer.as_mut_ptr().cast());
-    // SAFETY: `length` is that of the buffer, and both outlive the call.
-    let result =
-        unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERSEC, place, &mut length) };
-    match check_errno(result.into()) {
+    let most = pmig_wire::selinux::MAX_CONTEXT + 1;
+    match net::option(socket, (libc::SOL_SOCKET, libc::SO_PEERSEC), most) {
         Err(error) if error.raw_os_error() == Some(libc::ENOPROTOOPT) => Ok(None),
-        result => result.map(|_| buffer.get(..length as usize).map(text)),
+        context => Ok(Some(text(&context?))),
     }
 }
 

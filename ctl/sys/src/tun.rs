@@ -2,6 +2,7 @@
 //! The ioctls of `/dev/net/tun` (drivers/net/tun.c).
 
 use crate::check_errno;
+use crate::new_fd;
 use libc::TUNGETDEVNETNS;
 use libc::TUNGETFILTER;
 use libc::TUNGETIFF;
@@ -13,7 +14,6 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
 /// Returns the zero-padded name and the `IFF_*` flags of the attached device, or `None` if none is attached.
@@ -55,10 +55,8 @@ pub fn make(by: &File, name: &[u8; 16], mode: u16, index: u32) -> io::Result<()>
 
 /// Returns the network namespace of the attached device.
 pub fn network(of: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    // SAFETY: the request has no argument.
-    let fd = check_errno(unsafe { libc::ioctl(of.as_raw_fd(), TUNGETDEVNETNS) }.into())?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: the request has no argument. It returns a new descriptor.
+    unsafe { new_fd(libc::ioctl(of.as_raw_fd(), TUNGETDEVNETNS)) }
 }
 
 /// Returns the send buffer size in bytes.

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Extended attributes, including POSIX ACLs.
 
-use crate::check_errno;
+use rustix::buffer::spare_capacity;
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
 use std::ffi::CStr;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 
 /// The kernel's limit on a name list and on a value (`XATTR_LIST_MAX`, `XATTR_SIZE_MAX`, include/uapi/linux/limits.h).
@@ -13,66 +14,34 @@ const XATTR_MAX: usize = 65536;
 /// Returns the NUL-terminated attribute names of `path`, following symlinks. Empty if the file system has no extended
 /// attributes.
 pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
-    let mut names = vec![0u8; XATTR_MAX];
-    // SAFETY: the path is NUL-terminated, the length is that of the buffer.
-    let result = check_errno(unsafe {
-        libc::listxattr(path.as_ptr(), names.as_mut_ptr().cast(), names.len())
-    } as libc::c_long);
-    match result {
-        Ok(length) => names.truncate(length as usize),
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => names.clear(),
-        Err(error) => return Err(error),
+    let mut names = Vec::with_capacity(XATTR_MAX);
+    match rustix::fs::listxattr(path, spare_capacity(&mut names)) {
+        Ok(_) | Err(Errno::OPNOTSUPP) => Ok(names),
+        Err(errno) => Err(errno.into()),
     }
-    Ok(names)
 }
 
 /// Returns the value of an attribute of `path`, following symlinks, or `None` if it does not exist.
 pub fn value(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0u8; XATTR_MAX];
-    // SAFETY: path and name are NUL-terminated, the length is that of the buffer.
-    let result = check_errno(unsafe {
-        libc::getxattr(
-            path.as_ptr(),
-            name.as_ptr(),
-            value.as_mut_ptr().cast(),
-            value.len(),
-        )
-    } as libc::c_long);
-    match result {
-        Ok(length) => value.truncate(length as usize),
-        Err(error) if error.raw_os_error() == Some(libc::ENODATA) => return Ok(None),
-        Err(error) => return Err(error),
+    let mut value = Vec::with_capacity(XATTR_MAX);
+    match rustix::fs::getxattr(path, name, spare_capacity(&mut value)) {
+        Ok(_) => Ok(Some(value)),
+        Err(Errno::NODATA) => Ok(None),
+        Err(errno) => Err(errno.into()),
     }
-    Ok(Some(value))
 }
 
 /// Sets an extended attribute of an open file.
 pub fn set(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
-    // SAFETY: the name is NUL-terminated, the length is that of the value.
-    let result = unsafe {
-        libc::fsetxattr(
-            file.as_raw_fd(),
-            name.as_ptr(),
-            value.as_ptr().cast(),
-            value.len(),
-            0,
-        )
-    };
-    check_errno(result.into())?;
-    Ok(())
+    let flags = XattrFlags::empty();
+    Ok(rustix::fs::fsetxattr(file, name, value, flags)?)
 }
 
 /// Sets an attribute of `path` to a value with these `XATTR_*` flags, or removes it. Follows symlinks.
 pub fn change(path: &CStr, name: &CStr, value: Option<(&[u8], i32)>) -> io::Result<()> {
-    let (path, name) = (path.as_ptr(), name.as_ptr());
-    // SAFETY: path and name are NUL-terminated, the length is that of the value.
-    let result = unsafe {
-        match value {
-            Some((bytes, flags)) => {
-                libc::setxattr(path, name, bytes.as_ptr().cast(), bytes.len(), flags)
-            }
-            None => libc::removexattr(path, name),
-        }
+    let Some((bytes, flags)) = value else {
+        return Ok(rustix::fs::removexattr(path, name)?);
     };
-    check_errno(result.into()).map(drop)
+    let flags = XattrFlags::from_bits_retain(flags as u32);
+    Ok(rustix::fs::setxattr(path, name, bytes, flags)?)
 }

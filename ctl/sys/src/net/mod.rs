@@ -6,19 +6,16 @@ pub mod tcp_info;
 pub mod tls;
 
 use crate::check_errno;
+use crate::new_fd;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
 /// Creates a close-on-exec socket.
 pub fn socket(family: i32, kind: i32, protocol: i32) -> io::Result<OwnedFd> {
-    // SAFETY: no pointer is passed.
-    let fd =
-        check_errno(unsafe { libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol) }.into())?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: no pointer is passed. It returns a new descriptor.
+    unsafe { new_fd(libc::socket(family, kind | libc::SOCK_CLOEXEC, protocol)) }
 }
 
 /// Returns the value of a socket option of at most `most` bytes.
@@ -179,13 +176,8 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
 
 /// Accepts a connection, with a close-on-exec socket.
 pub fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    let (address, length) = (std::ptr::null_mut(), std::ptr::null_mut());
-    // SAFETY: null pointers ask for no address.
-    let fd = check_errno(
-        unsafe { libc::accept4(listener.as_raw_fd(), address, length, libc::SOCK_CLOEXEC) }.into(),
-    )?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    let flags = rustix::net::SocketFlags::CLOEXEC;
+    Ok(rustix::net::accept_with(listener, flags)?)
 }
 
 /// Opens the network namespace of a socket. Needs `CAP_NET_ADMIN`.
@@ -194,10 +186,8 @@ pub fn namespace(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     const SIOCGSKNS: libc::Ioctl = 0x894c;
     // Fails for other files, which may give this ioctl number another meaning.
     number_option(socket, (libc::SOL_SOCKET, libc::SO_TYPE))?;
-    // SAFETY: for a socket the request takes no argument (`sock_ioctl()`).
-    let fd = check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCGSKNS) }.into())?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: for a socket the request takes no argument (`sock_ioctl()`). It returns a new descriptor.
+    unsafe { new_fd(libc::ioctl(socket.as_raw_fd(), SIOCGSKNS)) }
 }
 
 /// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
@@ -205,16 +195,9 @@ pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     /// Of include/uapi/linux/un.h.
     const SIOCUNIXFILE: libc::Ioctl = 0x89e0;
     // Other families give this ioctl number another meaning.
-    let family = option(
-        socket,
-        (libc::SOL_SOCKET, libc::SO_DOMAIN),
-        size_of::<i32>(),
-    )?;
-    if family != libc::AF_UNIX.to_ne_bytes() {
+    if number_option(socket, (libc::SOL_SOCKET, libc::SO_DOMAIN))? != libc::AF_UNIX {
         return Err(io::Error::from_raw_os_error(libc::EAFNOSUPPORT));
     }
-    // SAFETY: for a unix socket the request takes no argument.
-    let fd = check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE) }.into())?;
-    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+    // SAFETY: for a unix socket the request takes no argument. It returns a new descriptor.
+    unsafe { new_fd(libc::ioctl(socket.as_raw_fd(), SIOCUNIXFILE)) }
 }
