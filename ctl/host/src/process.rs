@@ -222,9 +222,9 @@ pub fn cgroup_of(pid: u32) -> io::Result<String> {
 }
 
 /// Returns the PID of a process in its own PID namespace, or 0 if it has exited.
-pub fn own_pid_of(pid: u32) -> u32 {
-    let status = Status::read(pid).unwrap_or_default();
-    status.namespace_pids().pop().unwrap_or(0)
+pub fn own_pid_of(pid: u32) -> io::Result<u32> {
+    let status = Status::read(pid).unless_gone()?.unwrap_or_default();
+    Ok(status.namespace_pids().pop().unwrap_or(0))
 }
 
 /// Mount point of the cgroup hierarchy.

@@ -139,15 +139,17 @@ pub fn lineage(pid: u32) -> Vec<u32> {
 
 /// Returns how much free memory the destination needs for a process: the PSS of its anonymous, shared and swapped
 /// pages, in bytes.
-pub fn resident_bytes(pid: u32) -> u64 {
-    let thread = first_alive(pid);
-    let text = procfs::read_to_string(procfs::path::of(thread, "smaps_rollup")).unwrap_or_default();
+pub fn resident_bytes(pid: u32) -> io::Result<u64> {
+    let path = procfs::path::of(first_alive(pid), "smaps_rollup");
+    let text = procfs::read_to_string(path)
+        .unless_unreadable()?
+        .unwrap_or_default();
     // File-backed pages are already cached on the destination, or are read on demand. Those that KSM has merged arrive unmerged.
     let names = ["Pss_Anon:", "Pss_Shmem:", "SwapPss:", "KSM:"];
-    names
-        .into_iter()
-        .filter_map(|name| procfs::size_field(&text, name))
-        .fold(0, u64::saturating_add)
+    let sizes = names
+        .iter()
+        .filter_map(|name| procfs::size_field(&text, name));
+    Ok(sizes.fold(0, u64::saturating_add))
 }
 
 #[cfg(test)]

@@ -216,7 +216,7 @@ impl<'a> LocalHost<'a> {
             process_tree::below(pids)
                 .map_err(pmig_proto::system_error("the processes"))?
                 .into_iter()
-                .map(process_tree::resident_bytes)
+                .flat_map(process_tree::resident_bytes)
                 .sum(),
         );
         let left = self

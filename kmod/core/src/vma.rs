@@ -18,8 +18,6 @@ pub const MAP_SHARED: u32 = 0x01;
 pub const MAP_PRIVATE: u32 = 0x02;
 /// `MAP_DROPPABLE`
 pub const MAP_DROPPABLE: u32 = 0x08;
-/// `MAP_FIXED`
-pub const MAP_FIXED: u32 = 0x10;
 /// `MAP_ANONYMOUS`
 pub const MAP_ANONYMOUS: u32 = 0x20;
 /// `MAP_GROWSDOWN`

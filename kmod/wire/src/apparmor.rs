@@ -11,8 +11,6 @@ use zerocopy_derive::IntoBytes;
 use zerocopy_derive::KnownLayout;
 use zerocopy_derive::Unaligned;
 
-/// Name of the unconfined label.
-pub const UNCONFINED: &[u8] = b"unconfined";
 /// Separator between the profiles of a stacked label.
 pub const STACKED: &str = "//&";
 

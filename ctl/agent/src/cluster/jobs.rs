@@ -62,7 +62,7 @@ impl Usage {
         Self {
             runnable: pids.iter().copied().map(runnable).sum(),
             cpu_time: Duration::from_millis(ticks * TICK_MS),
-            bytes: pids.iter().copied().map(resident_bytes).sum(),
+            bytes: pids.iter().copied().flat_map(resident_bytes).sum(),
         }
     }
 

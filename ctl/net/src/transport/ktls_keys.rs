@@ -27,8 +27,7 @@ use std::sync::Mutex;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The ALPN protocol that both sides offer if they support key updates. Version 0.2 offers none, and would treat an
-/// update as an error.
+/// The ALPN protocol that both sides offer if they support key updates.
 pub(crate) const ALPN: &[u8] = b"pmig/key-update";
 
 /// A key is renewed at the first write after this many records, 32 MiB if they are full. AES-GCM is safe for 2^24 (RFC

@@ -73,12 +73,9 @@ pub trait Transport: Send + Sync + fmt::Debug {
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, ConnectError>;
     /// Authenticates the caller of an accepted connection, before anything else is read from it.
-    fn receive(&self, _connection: &mut dyn Connection) -> Result<Caller, Failure> {
+    /// It may replace the connection with a handle that renews its keys.
+    fn accept(&self, _connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
         Ok(Caller::Anybody)
-    }
-    /// Like [`Self::receive`], but may replace the connection with a handle that renews its keys.
-    fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
-        self.receive(connection.as_mut())
     }
     /// Answers a request to join the cluster.
     fn admit(&self, _wanted: &JoinRequest, _caller: &Caller) -> Result<JoinReply, Failure> {

@@ -155,10 +155,6 @@ impl Transport for SshTransport {
         }
     }
 
-    fn receive(&self, connection: &mut dyn Connection) -> Result<Caller, Failure> {
-        self.others.receive(connection)
-    }
-
     fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
         self.others.accept(connection)
     }

@@ -91,26 +91,6 @@ impl TlsTransport {
             .and_then(|()| connection.set_write_timeout(Some(self.timeout)))
             .map_err(link_lost)
     }
-
-    /// Runs the server's handshake, accepting these ALPN `protocols`.
-    fn answer(
-        &self,
-        connection: &mut dyn Connection,
-        protocols: &[&[u8]],
-    ) -> Result<(Caller, Option<TrafficKeys>), Failure> {
-        self.set_timeouts(connection)?;
-        if peek(connection.socket())? != HANDSHAKE {
-            return Ok((Caller::Stranger, None));
-        }
-        let identity = self.trust.identity()?;
-        let (mut tls, log) = server(&identity, protocols)?;
-        handshake(&mut tls, connection)?;
-        let shown = shown(&tls).unwrap_or_default().to_vec();
-        tls.writer().write_all(&[TRUSTED]).map_err(link_lost)?;
-        send(&mut tls, connection)?;
-        let keys = enable_ktls(tls, &log, connection.socket())?;
-        Ok((Caller::Member(shown), keys))
-    }
 }
 
 impl Transport for TlsTransport {
@@ -142,19 +122,21 @@ impl Transport for TlsTransport {
         })
     }
 
-    fn receive(&self, connection: &mut dyn Connection) -> Result<Caller, Failure> {
-        Ok(self.answer(connection, &[])?.0)
-    }
-
     fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
-        let (caller, keys) = self.answer(connection.as_mut(), ktls_keys::protocols())?;
-        if let Some(keys) = keys {
-            *connection = Box::new(Rekeying::new(
-                connection.try_clone().map_err(link_lost)?,
-                keys,
-            ));
+        self.set_timeouts(connection.as_ref())?;
+        if peek(connection.socket())? != HANDSHAKE {
+            return Ok(Caller::Stranger);
         }
-        Ok(caller)
+        let (mut tls, log) = server(&self.trust.identity()?, ktls_keys::protocols())?;
+        handshake(&mut tls, connection.as_mut())?;
+        let shown = shown(&tls).unwrap_or_default().to_vec();
+        tls.writer().write_all(&[TRUSTED]).map_err(link_lost)?;
+        send(&mut tls, connection.as_mut())?;
+        if let Some(keys) = enable_ktls(tls, &log, connection.socket())? {
+            let inner = connection.try_clone().map_err(link_lost)?;
+            *connection = Box::new(Rekeying::new(inner, keys));
+        }
+        Ok(Caller::Member(shown))
     }
 
     fn admit(&self, wanted: &JoinRequest, caller: &Caller) -> Result<JoinReply, Failure> {
@@ -432,7 +414,7 @@ mod tests {
         };
 
         let _silent = TcpTransport.connect(&address, minute).expect("connected");
-        let failure = hasty.receive(accept().as_mut()).expect_err("silence");
+        let failure = hasty.accept(&mut accept()).expect_err("silence");
         assert!(failure.message.contains("fell silent"), "{failure}");
         let failure = Failure::from(hasty.connect(&address, minute).expect_err("silence"));
         assert!(failure.message.contains("fell silent"), "{failure}");

@@ -14,6 +14,7 @@ use crate::container::workspace::JOINED;
 use crate::container::workspace::SUSPENDED;
 use crate::container::workspace::SYSCTLS;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -110,13 +111,15 @@ fn undo_records(
 /// Undoes and removes the directories that a dead agent left below `place`. Undo logs take care of the containers in
 /// `claimed`.
 pub(crate) fn clean_up(place: &Path, claimed: &[String], engines: Engines<'_>) {
-    let all = fs::read_dir(place).into_iter().flatten().flatten();
-    // The next agent tries the others again.
-    for directory in all
-        .map(|entry| entry.path())
-        .filter(|directory| undo_records(directory, claimed, true, engines))
-    {
-        remove(&directory);
+    let all = stored::entries(place).unwrap_or_else(|error| {
+tracing::error!(%error, "cannot list the workspaces of containers, so the next agent undoes them");
+Vec::new()
+});
+    for directory in all {
+        // The next agent tries the others again.
+        if undo_records(&directory, claimed, true, engines) {
+            remove(&directory);
+        }
     }
 }
 

@@ -98,14 +98,13 @@ fn settings(directory: &Path) -> io::Result<Settings> {
     Settings::of(directory, &keys.map(str::to_owned))
 }
 
-fn has_snapshots(directory: &Path) -> bool {
-    ["snaps", "lxc_snapshots"]
-        .iter()
-        .any(|name| on_host(&directory.join(name)).exists())
+fn has_snapshots(directory: &Path) -> io::Result<bool> {
+    let has = |name| on_host(&directory.join(name)).try_exists();
+    Ok(has("snaps")? || has("lxc_snapshots")?)
 }
 
 fn has_uncopied_files(directory: &Path) -> io::Result<bool> {
-    Ok(has_snapshots(directory) || directory::copy_obstacle(directory)?.is_some())
+    Ok(has_snapshots(directory)? || directory::copy_obstacle(directory)?.is_some())
 }
 
 fn describe(directory: &Path, init: u32) -> io::Result<ContainerImage> {
@@ -132,7 +131,7 @@ fn describe(directory: &Path, init: u32) -> io::Result<ContainerImage> {
         "lxc.hook.start would run a second time",
     );
     note(
-        storage != Storage::Shared && has_snapshots(directory),
+        storage != Storage::Shared && has_snapshots(directory)?,
         "it has snapshots",
     );
     if storage == Storage::Copied {

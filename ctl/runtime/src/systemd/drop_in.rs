@@ -99,8 +99,8 @@ impl DropIn {
     }
 
     /// Returns the content of the drop-in, or `None` if it does not exist.
-    pub(crate) fn text(&self) -> Option<String> {
-        fs::read_to_string(&self.file).ok()
+    pub(crate) fn text(&self) -> io::Result<Option<String>> {
+        fs::read_to_string(&self.file).unless_gone()
     }
 
     /// Returns whether the drop-in is known not to exist.
@@ -165,9 +165,7 @@ impl DropIn {
 
     /// Returns the triggers that it [names](STARTS).
     pub(super) fn triggers(&self) -> io::Result<Vec<String>> {
-        let text = fs::read_to_string(&self.file)
-            .unless_gone()?
-            .unwrap_or_default();
+        let text = self.text()?.unwrap_or_default();
         Ok(text
             .lines()
             .filter_map(|line| line.strip_prefix(STARTS))

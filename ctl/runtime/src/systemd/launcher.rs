@@ -87,7 +87,7 @@ pub(super) fn take_over(name: &str) -> io::Result<()> {
     let start = || {
         // The next agent may get here before it has opened the fence.
         if fence::state_of(name)?.is_some() {
-            let text = drop_in.text().ok_or(io::ErrorKind::NotFound)?;
+            let text = drop_in.text()?.ok_or(io::ErrorKind::NotFound)?;
             let _settings = DropIn::of(name).set(&(text + "[Unit]\nConditionPathExists=\n"))?;
         }
         Manager::System.start_alone(name)?;

@@ -95,7 +95,7 @@ fn wrap(command: &ExecCommand, user: &str, group: &str) -> String {
 
 /// Writes these [`settings`] if `main` has another PID than it thinks. They apply from the next reload.
 pub(super) fn install(name: &str, main: u32, settings: &str) -> io::Result<()> {
-    match own_pid_of(main) == main {
+    match own_pid_of(main)? == main {
         true => Ok(()),
         // A user cannot enter that namespace.
         false if Manager::of(name) != Manager::System => Err(io::Error::other(format!(

@@ -510,10 +510,13 @@ pub(crate) fn clean_up(claimed: &[String]) {
                 "systemd does not know the main process of a service that was moved here"
             ),
             Ok(((Some(_), false), false)) => end(&name),
-            Ok(_) if DropIn::of(&name).text().as_deref() == Some(volatile::INSTALLING) => {
-                end(&name)
-            }
-            Ok(_) => settle(&name),
+            Ok(_) => match DropIn::of(&name).text() {
+                Ok(Some(text)) if text == volatile::INSTALLING => end(&name),
+                Ok(_) => settle(&name),
+                Err(error) => {
+                    tracing::error!(%error, service = name, "cannot read its drop-in, so the next agent recovers it")
+                }
+            },
             Err(error) => {
                 tracing::error!(%error, service = name, "cannot inspect a service; it keeps its drop-in")
             }

@@ -37,7 +37,7 @@ fn record(name: &str) -> DropIn {
 
 fn replaced(name: &str) -> io::Result<Replaced> {
     record(name)
-        .text()
+        .text()?
         .map_or(Ok(Vec::new()), |text| Ok(serde_json::from_str(&text)?))
 }
 

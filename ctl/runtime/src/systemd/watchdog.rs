@@ -32,10 +32,11 @@ pub(super) fn pause(name: &str, later_us: Option<u64>) -> io::Result<()> {
 /// Undoes [`pause`], where it is too late to fail.
 pub(super) fn resume(name: &str) {
     let file = DropIn::named(name, WATCHDOG);
-    let resumed = file
+    let resume = |timeout: String| set(name, &timeout).and_then(|()| file.unlink());
+    if let Err(error) = file
         .text()
-        .map(|timeout| set(name, &timeout).and_then(|()| file.unlink()));
-    if let Some(Err(error)) = resumed {
+        .and_then(|timeout| timeout.map_or(Ok(()), resume))
+    {
         tracing::error!(%error, service = name, "its watchdog is off until it is restarted");
     }
 }

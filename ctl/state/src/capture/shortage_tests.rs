@@ -63,6 +63,8 @@ fn capture_without_file_descriptors() {
     assert_emfile(ownership::describe(&mut tree));
     assert_emfile(written_files_except(&[], &[]));
     assert_emfile(process::possible_cpus());
+    assert_emfile(pmig_host::process::own_pid_of(std::process::id()));
+    assert_emfile(pmig_host::process_tree::resident_bytes(std::process::id()));
     assert_emfile(addresses::interface_index(b"lo"));
     assert_emfile(addresses::interface_name(1));
     assert_emfile(Code::own());

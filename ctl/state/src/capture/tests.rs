@@ -110,7 +110,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
         ]
     );
     assert!(elapsed < Duration::from_millis(100), "{elapsed:?}");
-    assert!(resident_bytes(pid) >= 5 * PAGE);
+    assert!(resident_bytes(pid).expect("a size") >= 5 * PAGE);
 
     // An earlier scan is believed where it is valid, and only there.
     let earlier = Scanned {

@@ -6,7 +6,6 @@ use crate::kernel::Device;
 use crate::kernel::Kernel;
 use crate::kernel::KernelError;
 use crate::kernel::ModuleInfo;
-use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
 use crate::sync::lock;
 use pmig_core::session::Action;
@@ -16,13 +15,9 @@ use pmig_proto::MigrationId;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
-use pmig_wire::pages::PageRange;
-use pmig_wire::thread::RestartKind;
 use pmig_wire::ABI_VERSION;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -306,51 +301,6 @@ impl Kernel for FakeKernel {
         Ok(self.identity(pid, Command::Capture)?.to_le_bytes().to_vec())
     }
 
-    fn send_pages(
-        &mut self,
-        _session: u32,
-        pid: u32,
-        _socket: BorrowedFd<'_>,
-        ranges: &[PageRange],
-        _last: bool,
-    ) -> Result<PageTotals, KernelError> {
-        self.identity(pid, Command::SendPages)?;
-        Ok(PageTotals {
-            pages: ranges.len() as u64,
-            ..PageTotals::default()
-        })
-    }
-
-    fn watch(
-        &mut self,
-        _session: u32,
-        pid: u32,
-        device: BorrowedFd<'_>,
-    ) -> Result<OwnedFd, KernelError> {
-        self.identity(pid, Command::Watch)?;
-        Ok(device.try_clone_to_owned()?)
-    }
-
-    fn keep(&mut self, session: u32, _file: BorrowedFd<'_>) -> Result<u32, KernelError> {
-        let text = format!("session {session} keeps nothing");
-        Err(refused(Command::Keep, libc::EBUSY, &text))
-    }
-
-    fn kept(&mut self, _session: u32, _number: u32) -> Result<OwnedFd, KernelError> {
-        Err(refused(Command::Kept, libc::ENOENT, "no such file"))
-    }
-
-    fn receive_pages(
-        &mut self,
-        _session: u32,
-        pid: u32,
-        _socket: BorrowedFd<'_>,
-        _most: u64,
-    ) -> Result<PageTotals, KernelError> {
-        self.identity(pid, Command::ReceivePages)?;
-        Ok(PageTotals::default())
-    }
-
     fn vessel(&mut self, session: u32, pid: u32, _stub: Range<u64>) -> Result<(), KernelError> {
         let mut world = self.host.world();
         match world.sessions.get_mut(&session) {
@@ -358,10 +308,6 @@ impl Kernel for FakeKernel {
             None => return Err(refused(Command::Vessel, libc::ENOENT, "no such session")),
         }
         world.set_activity(pid, Activity::Vessel(session));
-        Ok(())
-    }
-
-    fn share(&mut self, _session: u32, _records: &[u8]) -> Result<(), KernelError> {
         Ok(())
     }
 
@@ -401,32 +347,11 @@ impl Kernel for FakeKernel {
             .collect())
     }
 
-    fn harvest(&mut self, _session: u32, pid: u32, _kind: RestartKind) -> Result<(), KernelError> {
-        self.identity(pid, Command::Harvest).map(drop)
-    }
-
     fn adopt(&mut self, session: u32) -> Result<(), KernelError> {
         self.apply(session, Event::Adopt, Command::Adopt)?;
         if let Some(found) = self.host.world().sessions.get_mut(&session) {
             found.owner = self.owner;
         }
-        Ok(())
-    }
-
-    fn hold(&mut self, _session: u32, _addresses: &[[u8; 16]]) -> Result<(), KernelError> {
-        Ok(())
-    }
-
-    fn socket(
-        &mut self,
-        _session: u32,
-        _socket: BorrowedFd<'_>,
-        _records: &[u8],
-    ) -> Result<(), KernelError> {
-        Ok(())
-    }
-
-    fn announce(&mut self, _interface: u32) -> Result<(), KernelError> {
         Ok(())
     }
 }

@@ -213,7 +213,9 @@ impl HostMachine {
                 };
                 survey.obstacles.extend(helpers.iter().map(included));
                 let resident = pids.iter().map(|pid| process_tree::resident_bytes(*pid));
-                survey.memory_bytes = resident.fold(0, u64::saturating_add);
+                survey.memory_bytes = resident
+                    .sum::<Result<_, _>>()
+                    .map_err(failure(FailureCode::SystemError))?;
                 if !plan.is_checkpoint() {
                     describe_binds(&mut survey)?;
                 }
