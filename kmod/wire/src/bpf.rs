@@ -1,13 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! BPF maps. The module describes them; the agents read and write their elements.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// System calls cannot write to the map (`BPF_MAP_FREEZE`). A bit of [`BpfMap::flags`].
 pub const BPF_FROZEN: u32 = 1;
@@ -27,33 +23,30 @@ const NO_COMMON_LRU: u32 = 1 << 1;
 /// `INNER_MAP`.
 const SUPPORTED_FLAGS: u32 = NO_COMMON_LRU | 1 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 12;
 
-/// A map that processes of the stream have open or mapped.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct BpfMap {
-    /// ID of the first [`crate::file::File`] that refers to it; the others have the same
-    /// [`crate::file::File::special`].
-    pub file: U32,
-    /// `BPF_MAP_TYPE_*`
-    pub kind: U32,
-    /// Length of a key.
-    pub key_size: U32,
-    /// Length of a value.
-    pub value_size: U32,
-    /// `max_entries`
-    pub most: U32,
-    /// `map_flags` (`BPF_F_*`).
-    pub settings: U32,
-    /// [`BPF_FROZEN`], [`BPF_SPECIAL`].
-    pub flags: U32,
-    /// Number of possible CPUs on the source.
-    pub cpus: U32,
-    /// Name, NUL-terminated.
-    pub name: [u8; 16],
+wire_struct! {
+    /// A map that processes of the stream have open or mapped.
+    pub struct BpfMap, size = 48 {
+        /// ID of the first [`crate::file::File`] that refers to it; the others have the same
+        /// [`crate::file::File::special`].
+        pub file: U32,
+        /// `BPF_MAP_TYPE_*`
+        pub kind: U32,
+        /// Length of a key.
+        pub key_size: U32,
+        /// Length of a value.
+        pub value_size: U32,
+        /// `max_entries`
+        pub most: U32,
+        /// `map_flags` (`BPF_F_*`).
+        pub settings: U32,
+        /// [`BPF_FROZEN`], [`BPF_SPECIAL`].
+        pub flags: U32,
+        /// Number of possible CPUs on the source.
+        pub cpus: U32,
+        /// Name, NUL-terminated.
+        pub name: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<BpfMap>() == 48);
 payload!(BpfMap, BpfMap);
 
 impl BpfMap {
@@ -90,13 +83,11 @@ impl BpfMap {
     }
 }
 
-/// A chunk of a map's contents, which are all keys followed by all values. The tail is the chunk.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct BpfData {
-    /// As [`BpfMap::file`].
-    pub file: U32,
+wire_struct! {
+    /// A chunk of a map's contents, which are all keys followed by all values. The tail is the chunk.
+    pub struct BpfData, size = 4 {
+        /// As [`BpfMap::file`].
+        pub file: U32,
+    }
 }
 payload!(BpfData, BpfData, tail = true);

@@ -1,71 +1,58 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The container of the process tree. The source agent detects it; the destination agent has its engine recreate it.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
-/// A container. The tail is its name, then the reason why its engine cannot recreate it, if any, then lines: the restart
-/// policy (`--restart`), and attributes. Those are a key, a space and a value: `engine` unless that is podman, each `volume`,
-/// `port`, `network` and `bind`, its systemd `unit`, the inode of its `input` pipe, and `client attached`. Networks, binds and the
-/// unit are JSON strings.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Container {
-    /// Container ID, in hexadecimal.
-    pub id: [u8; 64],
-    /// Image ID, in hexadecimal.
-    pub image: [u8; 64],
-    /// Inode numbers of its stdout and stderr pipes; 0 for none.
-    pub outputs: [U64; 2],
-    /// Length of the name.
-    pub name: U32,
-    /// Length of the reason why its engine cannot recreate it.
-    pub odd: U32,
+wire_struct! {
+    /// A container. The tail is its name, then the reason why its engine cannot recreate it, if any, then lines: the restart
+    /// policy (`--restart`), and attributes. Those are a key, a space and a value: `engine` unless that is podman, each `volume`,
+    /// `port`, `network` and `bind`, its systemd `unit`, the inode of its `input` pipe, and `client attached`. Networks, binds and the
+    /// unit are JSON strings.
+    pub struct Container, size = 152 {
+        /// Container ID, in hexadecimal.
+        pub id: [u8; 64],
+        /// Image ID, in hexadecimal.
+        pub image: [u8; 64],
+        /// Inode numbers of its stdout and stderr pipes; 0 for none.
+        pub outputs: [U64; 2],
+        /// Length of the name.
+        pub name: U32,
+        /// Length of the reason why its engine cannot recreate it.
+        pub odd: U32,
+    }
 }
-const _: () = assert!(size_of::<Container>() == 152);
 payload!(Container, Container, tail = true);
 
-/// A pty of the container whose master its engine has. The tail is the path of the slave.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Console {
-    /// The session whose controlling terminal it is, 0 for none.
-    pub session: U32,
-    /// The foreground process group of that session.
-    pub foreground: U32,
-    /// `c_iflag`, `c_oflag`, `c_cflag` and `c_lflag`.
-    pub modes: [U32; 4],
-    /// `c_ispeed` and `c_ospeed`.
-    pub speeds: [U32; 2],
-    /// As `winsize`.
-    pub window: [U16; 4],
-    /// `c_line`
-    pub discipline: u8,
-    /// `c_cc`
-    pub characters: [u8; 19],
+wire_struct! {
+    /// A pty of the container whose master its engine has. The tail is the path of the slave.
+    pub struct Console, size = 60 {
+        /// The session whose controlling terminal it is, 0 for none.
+        pub session: U32,
+        /// The foreground process group of that session.
+        pub foreground: U32,
+        /// `c_iflag`, `c_oflag`, `c_cflag` and `c_lflag`.
+        pub modes: [U32; 4],
+        /// `c_ispeed` and `c_ospeed`.
+        pub speeds: [U32; 2],
+        /// As `winsize`.
+        pub window: [U16; 4],
+        /// `c_line`
+        pub discipline: u8,
+        /// `c_cc`
+        pub characters: [u8; 19],
+    }
 }
-const _: () = assert!(size_of::<Console>() == 60);
 payload!(Console, Console, tail = true);
 
-/// What the container has written since its log was copied. The tail is the data.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct ContainerOutput {
-    /// 1 for stdout, 2 for stderr.
-    pub stream: U32,
+wire_struct! {
+    /// What the container has written since its log was copied. The tail is the data.
+    pub struct ContainerOutput, size = 4 {
+        /// 1 for stdout, 2 for stderr.
+        pub stream: U32,
+    }
 }
-const _: () = assert!(size_of::<ContainerOutput>() == 4);
 payload!(ContainerOutput, ContainerOutput, tail = true);

@@ -2,47 +2,39 @@
 //! eventfd, signalfd, timerfd, epoll, inotify and fanotify. The agent captures and recreates them; the module only
 //! lists them.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// `EFD_SEMAPHORE`. A bit of [`Eventfd::flags`].
 pub const EVENTFD_SEMAPHORE: u32 = 1;
 
-/// The state of an eventfd.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Eventfd {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// [`EVENTFD_SEMAPHORE`].
-    pub flags: U32,
-    /// The count.
-    pub count: U64,
+wire_struct! {
+    /// The state of an eventfd.
+    pub struct Eventfd, size = 16 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// [`EVENTFD_SEMAPHORE`].
+        pub flags: U32,
+        /// The count.
+        pub count: U64,
+    }
 }
 payload!(Eventfd, Eventfd);
 
-/// The state of a signalfd.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Signalfd {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// The signals: bit n is signal n + 1.
-    pub mask: U64,
+wire_struct! {
+    /// The state of a signalfd.
+    pub struct Signalfd, size = 16 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// Zero.
+        pub reserved: U32,
+        /// The signals: bit n is signal n + 1.
+        pub mask: U64,
+    }
 }
 payload!(Signalfd, Signalfd, reserved = reserved);
 
@@ -51,28 +43,25 @@ pub const TIMERFD_ABSOLUTE: u32 = 1;
 /// `TFD_TIMER_CANCEL_ON_SET`. A bit of [`Timerfd::flags`].
 pub const TIMERFD_CANCEL_ON_SET: u32 = 2;
 
-/// The state of a timerfd.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Timerfd {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// As `clockid_t`.
-    pub clock: U32,
-    /// [`TIMERFD_ABSOLUTE`], [`TIMERFD_CANCEL_ON_SET`].
-    pub flags: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// Unread expirations.
-    pub ticks: U64,
-    /// Next expiry in nanoseconds of [`Timerfd::expiry_clock`], in the view of the process; 0 if disarmed.
-    pub expires: I64,
-    /// The period, nanoseconds; 0 if it expires once.
-    pub interval: U64,
+wire_struct! {
+    /// The state of a timerfd.
+    pub struct Timerfd, size = 40 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// As `clockid_t`.
+        pub clock: U32,
+        /// [`TIMERFD_ABSOLUTE`], [`TIMERFD_CANCEL_ON_SET`].
+        pub flags: U32,
+        /// Zero.
+        pub reserved: U32,
+        /// Unread expirations.
+        pub ticks: U64,
+        /// Next expiry in nanoseconds of [`Timerfd::expiry_clock`], in the view of the process; 0 if disarmed.
+        pub expires: I64,
+        /// The period, nanoseconds; 0 if it expires once.
+        pub interval: U64,
+    }
 }
-const _: () = assert!(size_of::<Timerfd>() == 40);
 payload!(Timerfd, Timerfd, reserved = reserved);
 
 /// `CLOCK_REALTIME` of include/uapi/linux/time.h.
@@ -100,93 +89,82 @@ impl Timerfd {
     }
 }
 
-/// One entry of an epoll set.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct EpollEntry {
-    /// ID of the epoll set's [`crate::file::File`].
-    pub file: U32,
-    /// ID of the watched [`crate::file::File`]; 0 if the process has closed all its file descriptors for it.
-    pub target: U32,
-    /// The fd with which it was added, which may since refer to another file.
-    pub fd: U32,
-    /// As `epoll_event.events`.
-    pub events: U32,
-    /// As `epoll_event.data`.
-    pub data: U64,
+wire_struct! {
+    /// One entry of an epoll set.
+    pub struct EpollEntry, size = 24 {
+        /// ID of the epoll set's [`crate::file::File`].
+        pub file: U32,
+        /// ID of the watched [`crate::file::File`]; 0 if the process has closed all its file descriptors for it.
+        pub target: U32,
+        /// The fd with which it was added, which may since refer to another file.
+        pub fd: U32,
+        /// As `epoll_event.events`.
+        pub events: U32,
+        /// As `epoll_event.data`.
+        pub data: U64,
+    }
 }
 payload!(EpollEntry, EpollEntry);
 
-/// Busy poll parameters of an epoll set (`EPIOCSPARAMS`). Absent if the set does not busy poll.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "busy_poll")]
-pub struct EpollPolling {
-    /// ID of the epoll set's [`crate::file::File`].
-    pub file: U32,
-    /// `busy_poll_usecs`
-    pub microseconds: U32,
-    /// `busy_poll_budget`
-    pub budget: U16,
-    /// `prefer_busy_poll`: 0 or 1.
-    pub prefer: u8,
-    /// Zero.
-    pub reserved: u8,
+wire_struct! {
+    /// Busy poll parameters of an epoll set (`EPIOCSPARAMS`). Absent if the set does not busy poll.
+    #[doc(alias = "busy_poll")]
+    pub struct EpollPolling, size = 12 {
+        /// ID of the epoll set's [`crate::file::File`].
+        pub file: U32,
+        /// `busy_poll_usecs`
+        pub microseconds: U32,
+        /// `busy_poll_budget`
+        pub budget: U16,
+        /// `prefer_busy_poll`: 0 or 1.
+        pub prefer: u8,
+        /// Zero.
+        pub reserved: u8,
+    }
 }
-const _: () = assert!(size_of::<EpollPolling>() == 12);
 payload!(EpollPolling, EpollPolling, reserved = reserved);
 
-/// An inotify instance, without its watches. Its next watch descriptor is [`crate::file::File::special`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Inotify {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// Bytes of unread events.
-    pub waiting: U32,
+wire_struct! {
+    /// An inotify instance, without its watches. Its next watch descriptor is [`crate::file::File::special`].
+    pub struct Inotify, size = 8 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// Bytes of unread events.
+        pub waiting: U32,
+    }
 }
 payload!(Inotify, Inotify);
 
-/// One inotify watch. The tail is the watched path from the initial root; empty if none was found.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct InotifyWatch {
-    /// ID of the instance's [`crate::file::File`].
-    pub file: U32,
-    /// The watch descriptor.
-    pub number: U32,
-    /// The mask, as for `inotify_add_watch(2)`.
-    pub mask: U32,
-    /// Type of the watched file, as in `st_mode`; 0 if no path was found.
-    pub mode: U32,
+wire_struct! {
+    /// One inotify watch. The tail is the watched path from the initial root; empty if none was found.
+    pub struct InotifyWatch, size = 16 {
+        /// ID of the instance's [`crate::file::File`].
+        pub file: U32,
+        /// The watch descriptor.
+        pub number: U32,
+        /// The mask, as for `inotify_add_watch(2)`.
+        pub mask: U32,
+        /// Type of the watched file, as in `st_mode`; 0 if no path was found.
+        pub mode: U32,
+    }
 }
 payload!(InotifyWatch, InotifyWatch, tail = true);
 
 /// Valid bits of a watch mask: all events, `IN_EXCL_UNLINK`, `IN_ONESHOT` (include/uapi/linux/inotify.h).
 pub const INOTIFY_MASK: u32 = 0xfff | 1 << 26 | 1 << 31;
 
-/// A fanotify group.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Fanotify {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// Bytes of unread events.
-    pub waiting: U32,
-    /// `flags` of `fanotify_init(2)`.
-    pub flags: U32,
-    /// `event_f_flags` of `fanotify_init(2)`.
-    pub event_flags: U32,
+wire_struct! {
+    /// A fanotify group.
+    pub struct Fanotify, size = 16 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// Bytes of unread events.
+        pub waiting: U32,
+        /// `flags` of `fanotify_init(2)`.
+        pub flags: U32,
+        /// `event_f_flags` of `fanotify_init(2)`.
+        pub event_flags: U32,
+    }
 }
 payload!(Fanotify, Fanotify);
 
@@ -194,23 +172,21 @@ payload!(Fanotify, Fanotify);
 /// `FAN_REPORT_PIDFD`, `FAN_REPORT_TID`, `FAN_REPORT_FD_ERROR` (include/uapi/linux/fanotify.h).
 pub const FANOTIFY_FLAGS: u32 = 1 | 1 << 1 | 1 << 4 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 13;
 
-/// A fanotify mark. The tail is the marked path from the initial root; empty if none was found, and for mount and file
-/// system marks.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct FanotifyMark {
-    /// ID of the group's [`crate::file::File`].
-    pub file: U32,
-    /// [`MARK_SURVIVES`], [`MARK_EVICTABLE`], [`MARK_IGNORE`].
-    pub flags: U32,
-    /// The event mask, as for `fanotify_mark(2)`.
-    pub mask: U32,
-    /// The ignore mask.
-    pub ignored: U32,
-    /// Type of the marked file, as in `st_mode`; 0 if no path was found.
-    pub mode: U32,
+wire_struct! {
+    /// A fanotify mark. The tail is the marked path from the initial root; empty if none was found, and for mount and file
+    /// system marks.
+    pub struct FanotifyMark, size = 20 {
+        /// ID of the group's [`crate::file::File`].
+        pub file: U32,
+        /// [`MARK_SURVIVES`], [`MARK_EVICTABLE`], [`MARK_IGNORE`].
+        pub flags: U32,
+        /// The event mask, as for `fanotify_mark(2)`.
+        pub mask: U32,
+        /// The ignore mask.
+        pub ignored: U32,
+        /// Type of the marked file, as in `st_mode`; 0 if no path was found.
+        pub mode: U32,
+    }
 }
 payload!(FanotifyMark, FanotifyMark, tail = true);
 

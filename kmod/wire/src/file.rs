@@ -1,17 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Open files, file descriptors, pipe data and file locks.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 wire_enum! {
     /// The kind of an open file. Wire values are stable; 0 is invalid.
@@ -129,50 +125,47 @@ pub mod open {
     pub const OTHER_PRIVILEGES: u32 = 1 << 29;
 }
 
-/// One open file description, however many file descriptors and mappings refer to it. The tail is its path from the
-/// initial root, without a terminating NUL; empty if it has none.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct File {
-    /// ID within the stream; never 0.
-    pub id: U32,
-    /// A [`FileKind`].
-    pub kind: U16,
-    /// Zero.
-    pub reserved: U16,
-    /// See [`open`].
-    pub flags: U32,
-    /// Type and permissions as `st_mode`.
-    pub mode: U32,
-    /// The file position, bytes; the cookie of a directory.
-    pub position: U64,
-    /// Device of the inode as `st_dev`, in the encoding of `makedev(3)`.
-    pub device: U64,
-    /// Inode number as `st_ino`. With [`File::device`] it identifies a pipe.
-    pub inode: U64,
-    /// Size in bytes.
-    pub size: U64,
-    /// mtime, seconds.
-    pub mtime_seconds: I64,
-    /// mtime, nanoseconds.
-    pub mtime_nanoseconds: U32,
-    /// References held outside the stream: to the open file, or to a pipe's end, a memfd's contents, a message queue or
-    /// a BPF map.
-    pub outside: U32,
-    /// Depends on the kind:
-    ///
-    /// - device: `st_rdev`
-    /// - pipe: capacity in bytes
-    /// - inotify: the next watch descriptor, 0 for the first
-    /// - BPF map: its ID
-    /// - PSI file: the trigger's threshold in the lower 32 bits and its window above, both in microseconds, and
-    ///   [`TRIGGER_FULL`]
-    /// - memfd: [`MEMFD_WRITER`]
-    pub special: U64,
+wire_struct! {
+    /// One open file description, however many file descriptors and mappings refer to it. The tail is its path from the
+    /// initial root, without a terminating NUL; empty if it has none.
+    pub struct File, size = 72 {
+        /// ID within the stream; never 0.
+        pub id: U32,
+        /// A [`FileKind`].
+        pub kind: U16,
+        /// Zero.
+        pub reserved: U16,
+        /// See [`open`].
+        pub flags: U32,
+        /// Type and permissions as `st_mode`.
+        pub mode: U32,
+        /// The file position, bytes; the cookie of a directory.
+        pub position: U64,
+        /// Device of the inode as `st_dev`, in the encoding of `makedev(3)`.
+        pub device: U64,
+        /// Inode number as `st_ino`. With [`File::device`] it identifies a pipe.
+        pub inode: U64,
+        /// Size in bytes.
+        pub size: U64,
+        /// mtime, seconds.
+        pub mtime_seconds: I64,
+        /// mtime, nanoseconds.
+        pub mtime_nanoseconds: U32,
+        /// References held outside the stream: to the open file, or to a pipe's end, a memfd's contents, a message queue or
+        /// a BPF map.
+        pub outside: U32,
+        /// Depends on the kind:
+        ///
+        /// - device: `st_rdev`
+        /// - pipe: capacity in bytes
+        /// - inotify: the next watch descriptor, 0 for the first
+        /// - BPF map: its ID
+        /// - PSI file: the trigger's threshold in the lower 32 bits and its window above, both in microseconds, and
+        ///   [`TRIGGER_FULL`]
+        /// - memfd: [`MEMFD_WRITER`]
+        pub special: U64,
+    }
 }
-const _: () = assert!(size_of::<File>() == 72);
 payload!(File, File, tail = true, reserved = reserved);
 
 /// The PSI trigger is `full`, not `some`. A bit of [`File::special`].
@@ -182,44 +175,38 @@ pub const TRIGGER_FULL: u64 = 1 << 63;
 /// so for one that was opened through procfs, and not for the one that `memfd_create` returns. A bit of [`File::special`].
 pub const MEMFD_WRITER: u64 = 1;
 
-/// The name through which a file was opened, which has been unlinked since. The tail is that path; the [`File`] carries the path of
-/// a remaining hard link.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct FormerName {
-    /// ID of the [`File`].
-    pub file: U32,
+wire_struct! {
+    /// The name through which a file was opened, which has been unlinked since. The tail is that path; the [`File`] carries the path of
+    /// a remaining hard link.
+    pub struct FormerName, size = 4 {
+        /// ID of the [`File`].
+        pub file: U32,
+    }
 }
 payload!(FormerName, FormerName, tail = true);
 
 /// Closed by a successful `execve`. A bit of [`Descriptor::flags`].
 pub const DESCRIPTOR_CLOEXEC: u32 = 1;
 
-/// One file descriptor.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Descriptor {
-    /// Its number.
-    pub fd: U32,
-    /// ID of the [`File`].
-    pub file: U32,
-    /// [`DESCRIPTOR_CLOEXEC`].
-    pub flags: U32,
+wire_struct! {
+    /// One file descriptor.
+    pub struct Descriptor, size = 12 {
+        /// Its number.
+        pub fd: U32,
+        /// ID of the [`File`].
+        pub file: U32,
+        /// [`DESCRIPTOR_CLOEXEC`].
+        pub flags: U32,
+    }
 }
 payload!(Descriptor, Descriptor);
 
-/// A chunk of the data queued in a pipe. The tail is the data; the records of one pipe are in order.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PipeData {
-    /// Inode number of the pipe, as in [`File::inode`].
-    pub inode: U64,
+wire_struct! {
+    /// A chunk of the data queued in a pipe. The tail is the data; the records of one pipe are in order.
+    pub struct PipeData, size = 8 {
+        /// Inode number of the pipe, as in [`File::inode`].
+        pub inode: U64,
+    }
 }
 payload!(PipeData, PipeData, tail = true);
 
@@ -239,36 +226,31 @@ wire_enum! {
     }
 }
 
-/// One lock. The agent reads locks; the module only flags the files that have any.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct FileLock {
-    /// ID of the [`File`] through which it was taken.
-    pub file: U32,
-    /// A [`LockKind`].
-    pub kind: U32,
-    /// 1 for a write lock, 0 for a read lock.
-    pub exclusive: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// First byte.
-    pub start: U64,
-    /// Last byte; [`u64::MAX`] for a lock to the end of the file.
-    pub last: U64,
+wire_struct! {
+    /// One lock. The agent reads locks; the module only flags the files that have any.
+    pub struct FileLock, size = 32 {
+        /// ID of the [`File`] through which it was taken.
+        pub file: U32,
+        /// A [`LockKind`].
+        pub kind: U32,
+        /// 1 for a write lock, 0 for a read lock.
+        pub exclusive: U32,
+        /// Zero.
+        pub reserved: U32,
+        /// First byte.
+        pub start: U64,
+        /// Last byte; [`u64::MAX`] for a lock to the end of the file.
+        pub last: U64,
+    }
 }
-const _: () = assert!(size_of::<FileLock>() == 32);
 payload!(FileLock, FileLock, reserved = reserved);
 
-/// A `flock` or OFD lock of an open file that has no file descriptor: a mapping or a message keeps it open. The module reads
-/// these, because no `fdinfo` shows them.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct DetachedLock {
-    /// The lock, of the kind [`LockKind::Whole`] or [`LockKind::OpenFile`].
-    pub lock: FileLock,
+wire_struct! {
+    /// A `flock` or OFD lock of an open file that has no file descriptor: a mapping or a message keeps it open. The module reads
+    /// these, because no `fdinfo` shows them.
+    pub struct DetachedLock, size = 32 {
+        /// The lock, of the kind [`LockKind::Whole`] or [`LockKind::OpenFile`].
+        pub lock: FileLock,
+    }
 }
 payload!(DetachedLock, DetachedLock, reserved = lock.reserved);

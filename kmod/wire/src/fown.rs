@@ -2,14 +2,10 @@
 //! Signal-driven I/O (`F_SETOWN`, `F_SETSIG`). The agent reads and sets owners; the module only flags the open files
 //! that have one.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// The open file has several fd numbers, and it is unknown which one set `O_ASYNC`; signals report that one in `si_fd`.
 /// A bit of [`FileOwner::flags`].
@@ -31,27 +27,24 @@ wire_enum! {
     }
 }
 
-/// The owner of an open file, and its signal.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "F_SETOWN")]
-pub struct FileOwner {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// [`OWNER_SEVERAL`].
-    pub flags: U32,
-    /// An [`Owner`].
-    pub owner: U32,
-    /// TID, PID or PGID; 0 for no owner or one outside the stream.
-    pub number: U32,
-    /// The signal; 0 is plain `SIGIO` without `siginfo`.
-    pub signal: U32,
-    /// Real UID of the task that set the owner, for the signal permission check.
-    pub uid: U32,
-    /// Its effective UID.
-    pub euid: U32,
+wire_struct! {
+    /// The owner of an open file, and its signal.
+    #[doc(alias = "F_SETOWN")]
+    pub struct FileOwner, size = 28 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// [`OWNER_SEVERAL`].
+        pub flags: U32,
+        /// An [`Owner`].
+        pub owner: U32,
+        /// TID, PID or PGID; 0 for no owner or one outside the stream.
+        pub number: U32,
+        /// The signal; 0 is plain `SIGIO` without `siginfo`.
+        pub signal: U32,
+        /// Real UID of the task that set the owner, for the signal permission check.
+        pub uid: U32,
+        /// Its effective UID.
+        pub euid: U32,
+    }
 }
-const _: () = assert!(size_of::<FileOwner>() == 28);
 payload!(FileOwner, FileOwner);

@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! IPv4 and IPv6 sockets: endpoints, TCP state, queued data, options, and the addresses that migrate with them.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use crate::record::MAX_PAYLOAD;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// `AF_INET`
 pub const IPV4: u32 = 2;
@@ -88,59 +84,53 @@ pub mod property {
     pub const ALL: u32 = (1 << 12) - 1;
 }
 
-/// An IPv4 or IPv6 socket.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct InetSocket {
-    /// ID of its [`crate::file::File`], or an ID from [`FIRST_WAITING`] on.
-    pub socket: U32,
-    /// The listener whose accept queue holds it; 0 for none, and for an orphan. For the module: a file descriptor of
-    /// the caller.
-    pub listener: U32,
-    /// [`IPV4`] or [`IPV6`]
-    pub family: U32,
-    /// `IPPROTO_*`
-    pub protocol: U32,
-    /// One of [`state`].
-    pub state: U32,
-    /// Bits of [`property`].
-    pub flags: U32,
-    /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
-    pub shutdown: U32,
-    /// The `listen` backlog.
-    pub backlog: U32,
-    /// The pending error (`sk_err`); 0 for none.
-    pub error: U32,
-    /// Local port, 0 for none.
-    pub port: U32,
-    /// Remote port, 0 for none.
-    pub peer_port: U32,
-    /// Index of the bound interface, 0 for any.
-    pub interface: U32,
-    /// `SO_SNDBUF` as `getsockopt` returns it.
-    pub send_buffer: U32,
-    /// `SO_RCVBUF` as `getsockopt` returns it.
-    pub receive_buffer: U32,
-    /// Local address; zeroes for any. IPv4 uses the first four bytes.
-    pub address: [u8; 16],
-    /// Remote address, likewise.
-    pub peer: [u8; 16],
+wire_struct! {
+    /// An IPv4 or IPv6 socket.
+    pub struct InetSocket, size = 88 {
+        /// ID of its [`crate::file::File`], or an ID from [`FIRST_WAITING`] on.
+        pub socket: U32,
+        /// The listener whose accept queue holds it; 0 for none, and for an orphan. For the module: a file descriptor of
+        /// the caller.
+        pub listener: U32,
+        /// [`IPV4`] or [`IPV6`]
+        pub family: U32,
+        /// `IPPROTO_*`
+        pub protocol: U32,
+        /// One of [`state`].
+        pub state: U32,
+        /// Bits of [`property`].
+        pub flags: U32,
+        /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
+        pub shutdown: U32,
+        /// The `listen` backlog.
+        pub backlog: U32,
+        /// The pending error (`sk_err`); 0 for none.
+        pub error: U32,
+        /// Local port, 0 for none.
+        pub port: U32,
+        /// Remote port, 0 for none.
+        pub peer_port: U32,
+        /// Index of the bound interface, 0 for any.
+        pub interface: U32,
+        /// `SO_SNDBUF` as `getsockopt` returns it.
+        pub send_buffer: U32,
+        /// `SO_RCVBUF` as `getsockopt` returns it.
+        pub receive_buffer: U32,
+        /// Local address; zeroes for any. IPv4 uses the first four bytes.
+        pub address: [u8; 16],
+        /// Remote address, likewise.
+        pub peer: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<InetSocket>() == 88);
 payload!(InetSocket, InetSocket);
 
-/// Why an IP or unix socket is `SPECIAL`. The tail is ASCII that can follow "a socket with".
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SocketCause {
-    /// [`InetSocket::socket`] or [`crate::unix::UnixSocket::file`]
-    pub socket: U32,
+wire_struct! {
+    /// Why an IP or unix socket is `SPECIAL`. The tail is ASCII that can follow "a socket with".
+    pub struct SocketCause, size = 4 {
+        /// [`InetSocket::socket`] or [`crate::unix::UnixSocket::file`]
+        pub socket: U32,
+    }
 }
-const _: () = assert!(size_of::<SocketCause>() == 4);
 payload!(SocketCause, SocketCause, tail = true, critical = false);
 
 /// Values of `socket_state` (include/uapi/linux/net.h).
@@ -158,31 +148,28 @@ pub mod connect {
 /// The peer's FIN has arrived (`SOCK_DONE`). A bit of [`InetShutdown::flags`].
 pub const GOT_FIN: u32 = 1;
 
-/// The state of a used TCP socket that is in `TCP_CLOSE`. For other protocols only `socket` is set, and the record asks
-/// for [`InetSocket::shutdown`] and [`InetSocket::error`] to be restored. It is not critical: see [`property::SHUT`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct InetShutdown {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// [`GOT_FIN`] or 0.
-    pub flags: U32,
-    /// One of [`connect`].
-    pub connect: U32,
-    /// `sk_err_soft`: what `SO_ERROR` reports after [`InetSocket::error`].
-    pub soft_error: U32,
-    /// The port that `getsockname` reports, also after it was released.
-    pub port: U32,
-    /// The port of the former peer, 0 for none.
-    pub peer_port: U32,
-    /// With a former peer: the address that `getsockname` reports. IPv4 uses the first four bytes.
-    pub address: [u8; 16],
-    /// The address of the former peer, likewise.
-    pub peer: [u8; 16],
+wire_struct! {
+    /// The state of a used TCP socket that is in `TCP_CLOSE`. For other protocols only `socket` is set, and the record asks
+    /// for [`InetSocket::shutdown`] and [`InetSocket::error`] to be restored. It is not critical: see [`property::SHUT`].
+    pub struct InetShutdown, size = 56 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// [`GOT_FIN`] or 0.
+        pub flags: U32,
+        /// One of [`connect`].
+        pub connect: U32,
+        /// `sk_err_soft`: what `SO_ERROR` reports after [`InetSocket::error`].
+        pub soft_error: U32,
+        /// The port that `getsockname` reports, also after it was released.
+        pub port: U32,
+        /// The port of the former peer, 0 for none.
+        pub peer_port: U32,
+        /// With a former peer: the address that `getsockname` reports. IPv4 uses the first four bytes.
+        pub address: [u8; 16],
+        /// The address of the former peer, likewise.
+        pub peer: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<InetShutdown>() == 56);
 payload!(InetShutdown, InetShutdown, critical = false);
 
 impl InetShutdown {
@@ -230,69 +217,63 @@ pub mod option {
     pub const ALL: u32 = (1 << 5) - 1;
 }
 
-/// The state of a TCP connection (`struct tcp_sock`, include/linux/tcp.h), after its socket. Sequence numbers are those
-/// on the wire.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct TcpConnection {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// Bits of [`option`].
-    pub options: U32,
-    /// First unacknowledged byte (`snd_una`).
-    pub send_first: U32,
-    /// First unsent byte (`snd_nxt`).
-    pub send_next: U32,
-    /// End of the send queue, including a queued FIN (`write_seq`).
-    pub send_end: U32,
-    /// First unread byte (`copied_seq`).
-    pub receive_first: U32,
-    /// Next expected byte (`rcv_nxt`).
-    pub receive_next: U32,
-    /// `snd_wl1`
-    pub window_update: U32,
-    /// `snd_wnd`, bytes.
-    pub send_window: U32,
-    /// `max_window`, bytes.
-    pub send_window_most: U32,
-    /// `rcv_wnd`, bytes.
-    pub receive_window: U32,
-    /// `rcv_wup`
-    pub receive_window_start: U32,
-    /// `mss_clamp`, bytes.
-    pub segment: U32,
-    /// `snd_wscale`
-    pub send_scale: U32,
-    /// `rcv_wscale`
-    pub receive_scale: U32,
-    /// The current timestamp value.
-    pub timestamp: U32,
-    /// The peer's most recent timestamp.
-    pub peer_timestamp: U32,
-    /// `srtt_us`
-    pub round_trip: U32,
-    /// `mdev_us`
-    pub deviation: U32,
-    /// `rttvar_us`
-    pub variation: U32,
+wire_struct! {
+    /// The state of a TCP connection (`struct tcp_sock`, include/linux/tcp.h), after its socket. Sequence numbers are those
+    /// on the wire.
+    pub struct TcpConnection, size = 80 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// Bits of [`option`].
+        pub options: U32,
+        /// First unacknowledged byte (`snd_una`).
+        pub send_first: U32,
+        /// First unsent byte (`snd_nxt`).
+        pub send_next: U32,
+        /// End of the send queue, including a queued FIN (`write_seq`).
+        pub send_end: U32,
+        /// First unread byte (`copied_seq`).
+        pub receive_first: U32,
+        /// Next expected byte (`rcv_nxt`).
+        pub receive_next: U32,
+        /// `snd_wl1`
+        pub window_update: U32,
+        /// `snd_wnd`, bytes.
+        pub send_window: U32,
+        /// `max_window`, bytes.
+        pub send_window_most: U32,
+        /// `rcv_wnd`, bytes.
+        pub receive_window: U32,
+        /// `rcv_wup`
+        pub receive_window_start: U32,
+        /// `mss_clamp`, bytes.
+        pub segment: U32,
+        /// `snd_wscale`
+        pub send_scale: U32,
+        /// `rcv_wscale`
+        pub receive_scale: U32,
+        /// The current timestamp value.
+        pub timestamp: U32,
+        /// The peer's most recent timestamp.
+        pub peer_timestamp: U32,
+        /// `srtt_us`
+        pub round_trip: U32,
+        /// `mdev_us`
+        pub deviation: U32,
+        /// `rttvar_us`
+        pub variation: U32,
+    }
 }
-const _: () = assert!(size_of::<TcpConnection>() == 80);
 payload!(TcpConnection, TcpConnection);
 
-/// A chunk of a TCP queue. The tail is the data; the records of one queue are in order. A survey has none.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct TcpData {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// `TCP_RECV_QUEUE` (1) or `TCP_SEND_QUEUE` (2) of include/uapi/linux/tcp.h.
-    pub queue: U32,
+wire_struct! {
+    /// A chunk of a TCP queue. The tail is the data; the records of one queue are in order. A survey has none.
+    pub struct TcpData, size = 8 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// `TCP_RECV_QUEUE` (1) or `TCP_SEND_QUEUE` (2) of include/uapi/linux/tcp.h.
+        pub queue: U32,
+    }
 }
-const _: () = assert!(size_of::<TcpData>() == 8);
 payload!(TcpData, TcpData, tail = true);
 
 /// A value of [`TcpData::queue`]: unread data.
@@ -300,71 +281,62 @@ pub const RECEIVED: u32 = 1;
 /// A value of [`TcpData::queue`]: unacknowledged data.
 pub const SENT: u32 = 2;
 
-/// A multicast membership of a UDP socket, or its outgoing multicast interface, after that socket. The tail is the
-/// interface name, which the agent looks up.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "multicast")]
-pub struct Group {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// [`IPV4`] or [`IPV6`]
-    pub family: U32,
-    /// Interface index on the source.
-    pub interface: U32,
-    /// The group address (IPv4 uses the first four bytes); zeroes for the outgoing interface.
-    pub address: [u8; 16],
+wire_struct! {
+    /// A multicast membership of a UDP socket, or its outgoing multicast interface, after that socket. The tail is the
+    /// interface name, which the agent looks up.
+    #[doc(alias = "multicast")]
+    pub struct Group, size = 28 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// [`IPV4`] or [`IPV6`]
+        pub family: U32,
+        /// Interface index on the source.
+        pub interface: U32,
+        /// The group address (IPv4 uses the first four bytes); zeroes for the outgoing interface.
+        pub address: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<Group>() == 28);
 payload!(Group, Group, tail = true);
 
-/// A datagram queued in a UDP socket, in order after that socket. The tail is its payload. A survey has none.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Datagram {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// [`IPV4`] or [`IPV6`]; an IPv6 socket receives both.
-    pub family: U32,
-    /// Destination port.
-    pub port: U32,
-    /// Source port.
-    pub peer_port: U32,
-    /// `IP_TOS` or `IPV6_TCLASS`
-    pub traffic_class: U32,
-    /// `IP_TTL` or `IPV6_HOPLIMIT`
-    pub hops: U32,
-    /// Receive timestamp, nanoseconds of `CLOCK_REALTIME`; 0 for none.
-    pub time: I64,
-    /// Destination address. IPv4 uses the first four bytes.
-    pub address: [u8; 16],
-    /// Source address, likewise.
-    pub peer: [u8; 16],
+wire_struct! {
+    /// A datagram queued in a UDP socket, in order after that socket. The tail is its payload. A survey has none.
+    pub struct Datagram, size = 64 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// [`IPV4`] or [`IPV6`]; an IPv6 socket receives both.
+        pub family: U32,
+        /// Destination port.
+        pub port: U32,
+        /// Source port.
+        pub peer_port: U32,
+        /// `IP_TOS` or `IPV6_TCLASS`
+        pub traffic_class: U32,
+        /// `IP_TTL` or `IPV6_HOPLIMIT`
+        pub hops: U32,
+        /// Receive timestamp, nanoseconds of `CLOCK_REALTIME`; 0 for none.
+        pub time: I64,
+        /// Destination address. IPv4 uses the first four bytes.
+        pub address: [u8; 16],
+        /// Source address, likewise.
+        pub peer: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<Datagram>() == 64);
 payload!(Datagram, Datagram, tail = true);
 
 /// Maximum size of a migratable datagram, in bytes.
 pub const MAX_DATAGRAM: usize = MAX_PAYLOAD - size_of::<Datagram>();
 
-/// A socket option that differs from its default. The tail is its value, as `getsockopt` returns it.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SocketOption {
-    /// ID of the socket's [`crate::file::File`].
-    pub socket: U32,
-    /// `SOL_SOCKET`, `IPPROTO_TCP` …
-    pub level: U32,
-    /// `SO_REUSEADDR`, `TCP_NODELAY` …
-    pub name: U32,
+wire_struct! {
+    /// A socket option that differs from its default. The tail is its value, as `getsockopt` returns it.
+    pub struct SocketOption, size = 12 {
+        /// ID of the socket's [`crate::file::File`].
+        pub socket: U32,
+        /// `SOL_SOCKET`, `IPPROTO_TCP` …
+        pub level: U32,
+        /// `SO_REUSEADDR`, `TCP_NODELAY` …
+        pub name: U32,
+    }
 }
-const _: () = assert!(size_of::<SocketOption>() == 12);
 payload!(SocketOption, SocketOption, tail = true);
 
 /// Maximum size of an option value in bytes, except for [`FILTER`].
@@ -379,45 +351,39 @@ pub const MAX_FILTER: usize = 4096 * 8;
 /// namespace.
 pub const OUTSIDE: u32 = 1;
 
-/// An address of the source that moves with the processes.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct MovedAddress {
-    /// [`IPV4`] or [`IPV6`]
-    pub family: U32,
-    /// Prefix length.
-    pub prefix: U32,
-    /// [`OUTSIDE`] or 0.
-    pub flags: U32,
-    /// The address. IPv4 uses the first four bytes.
-    pub address: [u8; 16],
+wire_struct! {
+    /// An address of the source that moves with the processes.
+    pub struct MovedAddress, size = 28 {
+        /// [`IPV4`] or [`IPV6`]
+        pub family: U32,
+        /// Prefix length.
+        pub prefix: U32,
+        /// [`OUTSIDE`] or 0.
+        pub flags: U32,
+        /// The address. IPv4 uses the first four bytes.
+        pub address: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<MovedAddress>() == 28);
 payload!(MovedAddress, MovedAddress);
 
 /// A bit of [`Translation::flags`]: the connection is outgoing.
 pub const BEGUN_INSIDE: u32 = 1;
 
-/// The conntrack NAT mapping of a connection: the local endpoint as the peer sees it. It follows its socket.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "conntrack")]
-#[doc(alias = "nat")]
-pub struct Translation {
-    /// [`InetSocket::socket`]
-    pub socket: U32,
-    /// [`BEGUN_INSIDE`] or 0.
-    pub flags: U32,
-    /// [`IPV4`] or [`IPV6`]
-    pub family: U32,
-    /// The port.
-    pub port: U32,
-    /// The address. IPv4 uses the first four bytes.
-    pub address: [u8; 16],
+wire_struct! {
+    /// The conntrack NAT mapping of a connection: the local endpoint as the peer sees it. It follows its socket.
+    #[doc(alias = "conntrack")]
+    #[doc(alias = "nat")]
+    pub struct Translation, size = 32 {
+        /// [`InetSocket::socket`]
+        pub socket: U32,
+        /// [`BEGUN_INSIDE`] or 0.
+        pub flags: U32,
+        /// [`IPV4`] or [`IPV6`]
+        pub family: U32,
+        /// The port.
+        pub port: U32,
+        /// The address. IPv4 uses the first four bytes.
+        pub address: [u8; 16],
+    }
 }
-const _: () = assert!(size_of::<Translation>() == 32);
 payload!(Translation, Translation);

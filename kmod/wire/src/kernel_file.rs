@@ -2,15 +2,11 @@
 //! Open pseudo files (procfs, sysfs, cgroupfs). The agent classifies and reopens them; the module restores the
 //! credentials with which they were opened.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// It has been read to its end, or all that is left is in [`KernelText`] records. A bit of [`KernelFile::flags`].
 pub const KERNEL_FILE_AT_END: u32 = 1;
@@ -32,28 +28,25 @@ wire_enum! {
     }
 }
 
-/// Describes an open file of the kind [`crate::file::FileKind::Kernel`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "procfs")]
-#[doc(alias = "sysfs")]
-pub struct KernelFile {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// For the module: its file descriptor in the process that is being restored. 0 otherwise.
-    pub fd: U32,
-    /// For the module: the thread whose unshared fd table has the descriptor. 0 otherwise.
-    pub tid: U32,
-    /// A [`Subject`].
-    pub subject: U32,
-    /// See [`Subject`]; 0 for all but tasks.
-    pub number: U32,
-    /// [`KERNEL_FILE_AT_END`], [`KERNEL_FILE_HALF_READ`].
-    pub flags: U32,
+wire_struct! {
+    /// Describes an open file of the kind [`crate::file::FileKind::Kernel`].
+    #[doc(alias = "procfs")]
+    #[doc(alias = "sysfs")]
+    pub struct KernelFile, size = 24 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// For the module: its file descriptor in the process that is being restored. 0 otherwise.
+        pub fd: U32,
+        /// For the module: the thread whose unshared fd table has the descriptor. 0 otherwise.
+        pub tid: U32,
+        /// A [`Subject`].
+        pub subject: U32,
+        /// See [`Subject`]; 0 for all but tasks.
+        pub number: U32,
+        /// [`KERNEL_FILE_AT_END`], [`KERNEL_FILE_HALF_READ`].
+        pub flags: U32,
+    }
 }
-const _: () = assert!(size_of::<KernelFile>() == 24);
 payload!(KernelFile, KernelFile);
 
 /// Maximum total size of the [`KernelText`] records of a stream.
@@ -66,26 +59,23 @@ pub const KERNEL_TEXT_FIRST: u32 = 1;
 /// The rest of the text could not be produced, or is too long. A bit of [`KernelText::flags`].
 pub const KERNEL_TEXT_INCOMPLETE: u32 = 2;
 
-/// Unread text of a `seq_file`. The tail is the bytes; the records of one file follow each other in order. A survey has one
-/// record without bytes for each such file that has been read from.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "seq_file")]
-pub struct KernelText {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// As [`KernelFile::fd`].
-    pub fd: U32,
-    /// As [`KernelFile::tid`].
-    pub tid: U32,
-    /// [`KERNEL_TEXT_FIRST`], [`KERNEL_TEXT_INCOMPLETE`].
-    pub flags: U32,
-    /// File position of the first unread byte of the file; the same in all of its records.
-    pub position: U64,
+wire_struct! {
+    /// Unread text of a `seq_file`. The tail is the bytes; the records of one file follow each other in order. A survey has one
+    /// record without bytes for each such file that has been read from.
+    #[doc(alias = "seq_file")]
+    pub struct KernelText, size = 24 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// As [`KernelFile::fd`].
+        pub fd: U32,
+        /// As [`KernelFile::tid`].
+        pub tid: U32,
+        /// [`KERNEL_TEXT_FIRST`], [`KERNEL_TEXT_INCOMPLETE`].
+        pub flags: U32,
+        /// File position of the first unread byte of the file; the same in all of its records.
+        pub position: U64,
+    }
 }
-const _: () = assert!(size_of::<KernelText>() == 24);
 payload!(KernelText, KernelText, tail = true);
 
 impl KernelText {

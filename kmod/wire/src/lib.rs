@@ -32,7 +32,7 @@
 #![cfg_attr(not(any(test, CONFIG_RUST)), no_std)]
 #![forbid(unsafe_code)]
 
-mod numbered;
+mod define;
 
 pub mod aio;
 pub mod apparmor;

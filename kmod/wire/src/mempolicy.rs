@@ -1,54 +1,44 @@
 // SPDX-License-Identifier: GPL-2.0
 //! NUMA memory policies.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
-/// The policy of a thread (`set_mempolicy(2)`) or of a mapping (`mbind(2)`). The tail is the node mask, bit n % 8 of
-/// byte n / 8 for node n; empty for [`PolicyMode::Local`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct MemoryPolicy {
-    /// First byte of the mapping, 0 for a thread.
-    pub start: U64,
-    /// End of the mapping, exclusive; 0 for a thread.
-    pub end: U64,
-    /// TID of the thread, 0 for a mapping.
-    pub tid: U32,
-    /// The home node (`set_mempolicy_home_node(2)`); [`NO_NODE`] for none.
-    pub home_node: U32,
-    /// A [`PolicyMode`].
-    pub mode: u8,
-    /// [`STATIC_NODES`], [`RELATIVE_NODES`], [`BALANCING`].
-    pub flags: u8,
-    /// Zero.
-    pub reserved: [u8; 2],
+wire_struct! {
+    /// The policy of a thread (`set_mempolicy(2)`) or of a mapping (`mbind(2)`). The tail is the node mask, bit n % 8 of
+    /// byte n / 8 for node n; empty for [`PolicyMode::Local`].
+    pub struct MemoryPolicy, size = 28 {
+        /// First byte of the mapping, 0 for a thread.
+        pub start: U64,
+        /// End of the mapping, exclusive; 0 for a thread.
+        pub end: U64,
+        /// TID of the thread, 0 for a mapping.
+        pub tid: U32,
+        /// The home node (`set_mempolicy_home_node(2)`); [`NO_NODE`] for none.
+        pub home_node: U32,
+        /// A [`PolicyMode`].
+        pub mode: u8,
+        /// [`STATIC_NODES`], [`RELATIVE_NODES`], [`BALANCING`].
+        pub flags: u8,
+        /// Zero.
+        pub reserved: [u8; 2],
+    }
 }
-const _: () = assert!(size_of::<MemoryPolicy>() == 28);
 payload!(MemoryPolicy, MemoryPolicy, tail = true, reserved = reserved);
 
-/// The shared policy of a range of a tmpfs file. The tail is that of the [`MemoryPolicy`]. The ranges of one open file
-/// are in ascending order; gaps have no policy.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct FilePolicy {
-    /// ID of the [`crate::file::File`].
-    pub file: U32,
-    /// Its `start` and `end` are file offsets, its `tid` is 0.
-    pub policy: MemoryPolicy,
+wire_struct! {
+    /// The shared policy of a range of a tmpfs file. The tail is that of the [`MemoryPolicy`]. The ranges of one open file
+    /// are in ascending order; gaps have no policy.
+    pub struct FilePolicy, size = 32 {
+        /// ID of the [`crate::file::File`].
+        pub file: U32,
+        /// Its `start` and `end` are file offsets, its `tid` is 0.
+        pub policy: MemoryPolicy,
+    }
 }
-const _: () = assert!(size_of::<FilePolicy>() == 32);
 payload!(
     FilePolicy,
     FilePolicy,

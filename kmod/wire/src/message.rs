@@ -50,14 +50,10 @@
 //! If a connection breaks before the outcome is known, the side in doubt asks on a new one: `Hello (query)`, `Welcome`,
 //! [`MessageKind::Query`], [`MessageKind::Answer`].
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// The first field of each message.
 pub const MESSAGE_MAGIC: u32 = 0x6769_6d70;
@@ -65,24 +61,21 @@ pub const MESSAGE_MAGIC: u32 = 0x6769_6d70;
 /// Maximum size of a message body, in bytes.
 pub const MAX_BODY: u32 = 1024 * 1024;
 
-/// The header of each message.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct MessageHeader {
-    /// [`MESSAGE_MAGIC`].
-    pub magic: U32,
-    /// The sender's version of the protocol.
-    pub version: U16,
-    /// A [`MessageKind`].
-    pub kind: U16,
-    /// Bytes of body that follow, at most [`MAX_BODY`].
-    pub length: U32,
-    /// CRC-32C of the body.
-    pub checksum: U32,
+wire_struct! {
+    /// The header of each message.
+    pub struct MessageHeader, size = 16 {
+        /// [`MESSAGE_MAGIC`].
+        pub magic: U32,
+        /// The sender's version of the protocol.
+        pub version: U16,
+        /// A [`MessageKind`].
+        pub kind: U16,
+        /// Bytes of body that follow, at most [`MAX_BODY`].
+        pub length: U32,
+        /// CRC-32C of the body.
+        pub checksum: U32,
+    }
 }
-const _: () = assert!(size_of::<MessageHeader>() == 16);
 
 wire_enum! {
     /// The kind of a message. Wire values are stable; 0 is invalid.

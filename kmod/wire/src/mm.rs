@@ -1,58 +1,51 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The address space: its layout and its mappings. Page contents are sent as [`crate::pages`].
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
-/// The layout fields of `prctl(PR_SET_MM_MAP)`, and the vdso. The tail is the saved auxiliary vector.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Memory {
-    /// Start of the program's code.
-    pub start_code: U64,
-    /// End of the program's code.
-    pub end_code: U64,
-    /// Start of the program's data.
-    pub start_data: U64,
-    /// End of the program's data.
-    pub end_data: U64,
-    /// Start of the heap.
-    pub start_brk: U64,
-    /// Current end of the heap.
-    pub brk: U64,
-    /// Where the stack began.
-    pub start_stack: U64,
-    /// Start of the arguments.
-    pub arg_start: U64,
-    /// End of the arguments.
-    pub arg_end: U64,
-    /// Start of the environment.
-    pub env_start: U64,
-    /// End of the environment.
-    pub env_end: U64,
-    /// First byte of the vdso's data pages (the lowest special mapping), 0 without a vdso.
-    pub vvar_start: U64,
-    /// First byte of the vdso's code, 0 without a vdso.
-    pub vdso_start: U64,
-    /// End of the special mappings, exclusive.
-    pub vdso_end: U64,
-    /// Start of the top-down search for free address space (`mmap_base`, include/linux/mm_types.h).
-    pub map_base: U64,
-    /// `VM_LOCKED` and `VM_LOCKONFAULT` for future mappings (`mlockall(MCL_FUTURE)`): [`LOCK_FUTURE`], [`LOCK_ON_FAULT`].
-    pub lock_flags: U32,
-    /// See [`setting`].
-    pub settings: U32,
+wire_struct! {
+    /// The layout fields of `prctl(PR_SET_MM_MAP)`, and the vdso. The tail is the saved auxiliary vector.
+    pub struct Memory, size = 128 {
+        /// Start of the program's code.
+        pub start_code: U64,
+        /// End of the program's code.
+        pub end_code: U64,
+        /// Start of the program's data.
+        pub start_data: U64,
+        /// End of the program's data.
+        pub end_data: U64,
+        /// Start of the heap.
+        pub start_brk: U64,
+        /// Current end of the heap.
+        pub brk: U64,
+        /// Where the stack began.
+        pub start_stack: U64,
+        /// Start of the arguments.
+        pub arg_start: U64,
+        /// End of the arguments.
+        pub arg_end: U64,
+        /// Start of the environment.
+        pub env_start: U64,
+        /// End of the environment.
+        pub env_end: U64,
+        /// First byte of the vdso's data pages (the lowest special mapping), 0 without a vdso.
+        pub vvar_start: U64,
+        /// First byte of the vdso's code, 0 without a vdso.
+        pub vdso_start: U64,
+        /// End of the special mappings, exclusive.
+        pub vdso_end: U64,
+        /// Start of the top-down search for free address space (`mmap_base`, include/linux/mm_types.h).
+        pub map_base: U64,
+        /// `VM_LOCKED` and `VM_LOCKONFAULT` for future mappings (`mlockall(MCL_FUTURE)`): [`LOCK_FUTURE`], [`LOCK_ON_FAULT`].
+        pub lock_flags: U32,
+        /// See [`setting`].
+        pub settings: U32,
+    }
 }
-const _: () = assert!(size_of::<Memory>() == 128);
 payload!(Memory, Memory, tail = true);
 
 /// Settings of the whole address space. Bits of [`Memory::settings`].
@@ -158,94 +151,81 @@ pub mod vma {
     pub const AIO: u64 = 1 << 44;
 }
 
-/// One mapping. In ascending order of addresses.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Vma {
-    /// First byte.
-    pub start: U64,
-    /// End, exclusive.
-    pub end: U64,
-    /// Offset in the file, bytes.
-    pub offset: U64,
-    /// See [`vma`].
-    pub flags: U64,
-    /// ID of the [`crate::file::File`], 0 for none.
-    pub file: U32,
-    /// log2 of the page size of hugetlb memory; 0 for all other memory.
-    pub page_shift: u8,
-    /// The protection key (`pkey_mprotect`), 0 for the default key.
-    pub protection_key: u8,
-    /// Zero.
-    pub reserved: [u8; 2],
+wire_struct! {
+    /// One mapping. In ascending order of addresses.
+    pub struct Vma, size = 40 {
+        /// First byte.
+        pub start: U64,
+        /// End, exclusive.
+        pub end: U64,
+        /// Offset in the file, bytes.
+        pub offset: U64,
+        /// See [`vma`].
+        pub flags: U64,
+        /// ID of the [`crate::file::File`], 0 for none.
+        pub file: U32,
+        /// log2 of the page size of hugetlb memory; 0 for all other memory.
+        pub page_shift: u8,
+        /// The protection key (`pkey_mprotect`), 0 for the default key.
+        pub protection_key: u8,
+        /// Zero.
+        pub reserved: [u8; 2],
+    }
 }
-const _: () = assert!(size_of::<Vma>() == 40);
 payload!(Vma, Vma, reserved = reserved);
 
-/// The process shares copy-on-write pages of private mappings with its parent (`fork(2)`). The tail is an array of
-/// [`crate::pages::PageRange`]: the pages of such mappings that are not shared. Several records are in ascending order
-/// of their ranges. The agent writes this record, not the module.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "cow")]
-pub struct Inherited {
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// The process shares copy-on-write pages of private mappings with its parent (`fork(2)`). The tail is an array of
+    /// [`crate::pages::PageRange`]: the pages of such mappings that are not shared. Several records are in ascending order
+    /// of their ranges. The agent writes this record, not the module.
+    #[doc(alias = "cow")]
+    pub struct Inherited, size = 4 {
+        /// Zero.
+        pub reserved: U32,
+    }
 }
 payload!(Inherited, Inherited, tail = true, reserved = reserved);
 
-/// Pre-copied pages that have not been dirtied since. The tail is an array of [`crate::pages::PageRange`]; there may be
-/// several records.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "precopy")]
-pub struct SentAhead {
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// Pre-copied pages that have not been dirtied since. The tail is an array of [`crate::pages::PageRange`]; there may be
+    /// several records.
+    #[doc(alias = "precopy")]
+    pub struct SentAhead, size = 4 {
+        /// Zero.
+        pub reserved: U32,
+    }
 }
 payload!(SentAhead, SentAhead, tail = true, reserved = reserved);
 
-/// Pages left for post-copy. The tail is an array of [`crate::pages::PageRange`]; there may be several records.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "postcopy")]
-pub struct LeftBehind {
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// Pages left for post-copy. The tail is an array of [`crate::pages::PageRange`]; there may be several records.
+    #[doc(alias = "postcopy")]
+    pub struct LeftBehind, size = 4 {
+        /// Zero.
+        pub reserved: U32,
+    }
 }
 payload!(LeftBehind, LeftBehind, tail = true, reserved = reserved);
 
-/// A guard region (`MADV_GUARD_INSTALL`) inside one mapping. In ascending order of addresses. The agent finds them.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct GuardRegion {
-    /// First byte.
-    pub start: U64,
-    /// End, exclusive.
-    pub end: U64,
+wire_struct! {
+    /// A guard region (`MADV_GUARD_INSTALL`) inside one mapping. In ascending order of addresses. The agent finds them.
+    pub struct GuardRegion, size = 16 {
+        /// First byte.
+        pub start: U64,
+        /// End, exclusive.
+        pub end: U64,
+    }
 }
 payload!(GuardRegion, GuardRegion);
 
-/// The memory protection keys of a process, if the CPU supports them. Each thread's access rights are in its PKRU.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct ProtectionKeys {
-    /// The keys that are allocated, bit n for key n. Key 0 always is.
-    pub allocated: U16,
-    /// The key that the kernel allocated for execute-only mappings, 0 for none.
-    pub execute_only: U16,
+wire_struct! {
+    /// The memory protection keys of a process, if the CPU supports them. Each thread's access rights are in its PKRU.
+    pub struct ProtectionKeys, size = 4 {
+        /// The keys that are allocated, bit n for key n. Key 0 always is.
+        pub allocated: U16,
+        /// The key that the kernel allocated for execute-only mappings, 0 for none.
+        pub execute_only: U16,
+    }
 }
 payload!(ProtectionKeys, ProtectionKeys);
 

@@ -4,16 +4,12 @@
 //! A namespace is described by its differences from the host's mounts, because each host has its own version of those.
 //! The root always comes first, and each mount follows its parent.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 wire_enum! {
     /// The source of a mount. Wire values are stable; 0 is invalid.
@@ -87,120 +83,99 @@ pub mod property {
     pub const ALL: u32 = (1 << 12) - 1;
 }
 
-/// A mount. The tail is its mount point, then what [`MountSource`] specifies.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Mount {
-    /// A [`MountSource`].
-    pub source: U32,
-    /// Bits of [`property`].
-    pub flags: U32,
-    /// Length of the path.
-    pub path: U32,
+wire_struct! {
+    /// A mount. The tail is its mount point, then what [`MountSource`] specifies.
+    pub struct Mount, size = 12 {
+        /// A [`MountSource`].
+        pub source: U32,
+        /// Bits of [`property`].
+        pub flags: U32,
+        /// Length of the path.
+        pub path: U32,
+    }
 }
-const _: () = assert!(size_of::<Mount>() == 12);
 payload!(Mount, Mount, tail = true);
 
 /// A whiteout: the entry of a lower layer or container image is deleted, and nothing is created. [`MountNode::flags`]
 pub const NODE_GONE: u32 = 1;
 
-/// An entry of a [`MountSource::Memory`] that has no data: a directory, a symlink, a device, or an empty file that
-/// serves as a mount point. Each follows its directory. The tail is its path, then a symlink's target.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct MountNode {
-    /// Type and permissions as in `st_mode`.
-    pub mode: U32,
-    /// Owner.
-    pub uid: U32,
-    /// Group.
-    pub gid: U32,
-    /// Length of the path.
-    pub path: U32,
-    /// `st_rdev`
-    pub special: U64,
-    /// mtime, seconds.
-    pub mtime_seconds: I64,
-    /// mtime, nanoseconds.
-    pub mtime_nanoseconds: U32,
-    /// [`NODE_GONE`] or 0.
-    pub flags: U32,
+wire_struct! {
+    /// An entry of a [`MountSource::Memory`] that has no data: a directory, a symlink, a device, or an empty file that
+    /// serves as a mount point. Each follows its directory. The tail is its path, then a symlink's target.
+    pub struct MountNode, size = 40 {
+        /// Type and permissions as in `st_mode`.
+        pub mode: U32,
+        /// Owner.
+        pub uid: U32,
+        /// Group.
+        pub gid: U32,
+        /// Length of the path.
+        pub path: U32,
+        /// `st_rdev`
+        pub special: U64,
+        /// mtime, seconds.
+        pub mtime_seconds: I64,
+        /// mtime, nanoseconds.
+        pub mtime_nanoseconds: U32,
+        /// [`NODE_GONE`] or 0.
+        pub flags: U32,
+    }
 }
-const _: () = assert!(size_of::<MountNode>() == 40);
 payload!(MountNode, MountNode, tail = true);
 
-/// A mount and UTS namespace pair that differs from the root process's. The mounts, nodes and host names that follow
-/// belong to it, and are relative to the root process's view, as that is relative to the host's. It follows the root
-/// process's records.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "mnt_namespace")]
-pub struct Space {
-    /// [`crate::process::Namespaces::mnt`] of the processes.
-    pub mnt: U32,
-    /// [`crate::process::Namespaces::uts`] of the processes.
-    pub uts: U32,
+wire_struct! {
+    /// A mount and UTS namespace pair that differs from the root process's. The mounts, nodes and host names that follow
+    /// belong to it, and are relative to the root process's view, as that is relative to the host's. It follows the root
+    /// process's records.
+    #[doc(alias = "mnt_namespace")]
+    pub struct Space, size = 8 {
+        /// [`crate::process::Namespaces::mnt`] of the processes.
+        pub mnt: U32,
+        /// [`crate::process::Namespaces::uts`] of the processes.
+        pub uts: U32,
+    }
 }
-const _: () = assert!(size_of::<Space>() == 8);
 payload!(Space, Space);
 
-/// The path of an open file or directory in the last [`Space`], if it differs from the root process's view. The tail is
-/// that path.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SpacePath {
-    /// ID of the [`crate::file::File`].
-    pub file: U32,
+wire_struct! {
+    /// The path of an open file or directory in the last [`Space`], if it differs from the root process's view. The tail is
+    /// that path.
+    pub struct SpacePath, size = 4 {
+        /// ID of the [`crate::file::File`].
+        pub file: U32,
+    }
 }
-const _: () = assert!(size_of::<SpacePath>() == 4);
 payload!(SpacePath, SpacePath, tail = true);
 
-/// An extended attribute of a [`MountNode`]. The tail is the node's path, the name, and the value.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct NodeXattr {
-    /// Length of the path.
-    pub path: U32,
-    /// Length of the name.
-    pub name: U32,
+wire_struct! {
+    /// An extended attribute of a [`MountNode`]. The tail is the node's path, the name, and the value.
+    pub struct NodeXattr, size = 8 {
+        /// Length of the path.
+        pub path: U32,
+        /// Length of the name.
+        pub name: U32,
+    }
 }
-const _: () = assert!(size_of::<NodeXattr>() == 8);
 payload!(NodeXattr, NodeXattr, tail = true);
 
-/// What a container must find in a bind mount on the destination. Only a survey has it. The tail is the mount point.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct BindDigest {
-    /// The digest of its files; zero if it only must not be empty.
-    pub contents: [u8; 32],
-    /// The digest of their inode numbers and ctimes, by which the source notices a change.
-    pub inodes: [u8; 32],
+wire_struct! {
+    /// What a container must find in a bind mount on the destination. Only a survey has it. The tail is the mount point.
+    pub struct BindDigest, size = 64 {
+        /// The digest of its files; zero if it only must not be empty.
+        pub contents: [u8; 32],
+        /// The digest of their inode numbers and ctimes, by which the source notices a change.
+        pub inodes: [u8; 32],
+    }
 }
-const _: () = assert!(size_of::<BindDigest>() == 64);
 payload!(BindDigest, BindDigest, tail = true, critical = false);
 
-/// What tells a network file system from another at its mount point. The tail is JSON.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct MountWitnesses {
-    /// Counts these records from 0.
-    pub index: U32,
+wire_struct! {
+    /// What tells a network file system from another at its mount point. The tail is JSON.
+    pub struct MountWitnesses, size = 4 {
+        /// Counts these records from 0.
+        pub index: U32,
+    }
 }
-const _: () = assert!(size_of::<MountWitnesses>() == 4);
 payload!(
     MountWitnesses,
     MountWitnesses,

@@ -7,7 +7,7 @@
 //! thaws its tasks and a destination session kills its vessels. A committed session instead waits for another socket to
 //! adopt it.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
 
 /// Name of the family.
 pub const FAMILY: &str = "pmig";

@@ -1,13 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Netlink sockets of the migrated processes. The agent captures them.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// `AF_NETLINK`
 pub const NETLINK: u32 = 16;
@@ -30,26 +26,23 @@ pub const GENERIC: u32 = 16;
 /// [`NetlinkSocket::flags`]: replies or notifications are queued, or a dump is in progress.
 pub const UNREAD: u32 = 1;
 
-/// A netlink socket. Its options follow ([`crate::inet::SocketOption`]).
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct NetlinkSocket {
-    /// ID of its [`crate::file::File`].
-    pub socket: U32,
-    /// `NETLINK_*`; one of [`MOVABLE`], [`AUDIT`] or [`GENERIC`], or it cannot be moved.
-    pub protocol: U32,
-    /// [`UNREAD`] or 0.
-    pub flags: U32,
-    /// `SOCK_RAW` or `SOCK_DGRAM`, which the kernel treats alike.
-    pub kind: U32,
-    /// Its port ID, 0 if unbound.
-    pub port: U32,
-    /// Destination port ID; 0 for the kernel.
-    pub peer_port: U32,
-    /// Destination multicast groups.
-    pub peer_groups: U32,
+wire_struct! {
+    /// A netlink socket. Its options follow ([`crate::inet::SocketOption`]).
+    pub struct NetlinkSocket, size = 28 {
+        /// ID of its [`crate::file::File`].
+        pub socket: U32,
+        /// `NETLINK_*`; one of [`MOVABLE`], [`AUDIT`] or [`GENERIC`], or it cannot be moved.
+        pub protocol: U32,
+        /// [`UNREAD`] or 0.
+        pub flags: U32,
+        /// `SOCK_RAW` or `SOCK_DGRAM`, which the kernel treats alike.
+        pub kind: U32,
+        /// Its port ID, 0 if unbound.
+        pub port: U32,
+        /// Destination port ID; 0 for the kernel.
+        pub peer_port: U32,
+        /// Destination multicast groups.
+        pub peer_groups: U32,
+    }
 }
-const _: () = assert!(size_of::<NetlinkSocket>() == 28);
 payload!(NetlinkSocket, NetlinkSocket);

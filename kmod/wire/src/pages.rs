@@ -20,13 +20,9 @@
 pub mod shmem;
 pub mod tracker;
 
+use crate::define::wire_struct;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// The first field of a [`ContentHeader`].
 pub const CONTENT_MAGIC: u32 = 0x676d_4347;
@@ -34,22 +30,19 @@ pub const CONTENT_MAGIC: u32 = 0x676d_4347;
 /// The same for a hole: no data follows, and the destination discards its data in that range.
 pub const HOLE_MAGIC: u32 = 0x676d_4348;
 
-/// The header of a chunk of file data.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct ContentHeader {
-    /// [`CONTENT_MAGIC`] or [`HOLE_MAGIC`].
-    pub magic: U32,
-    /// ID of the [`crate::file::File`]; 0 ends the file data.
-    pub file: U32,
-    /// File offset, bytes.
-    pub offset: U64,
-    /// Bytes that follow.
-    pub length: U64,
+wire_struct! {
+    /// The header of a chunk of file data.
+    pub struct ContentHeader, size = 24 {
+        /// [`CONTENT_MAGIC`] or [`HOLE_MAGIC`].
+        pub magic: U32,
+        /// ID of the [`crate::file::File`]; 0 ends the file data.
+        pub file: U32,
+        /// File offset, bytes.
+        pub offset: U64,
+        /// Bytes that follow.
+        pub length: U64,
+    }
 }
-const _: () = assert!(size_of::<ContentHeader>() == 24);
 
 /// The first field of a [`PageHeader`], so that a stream that is out of sync is noticed at once.
 pub const PAGE_MAGIC: u32 = 0x676d_5047;
@@ -63,20 +56,17 @@ pub const MAX_PAGES: u32 = 256;
 /// Length of the digest of a page.
 pub const DIGEST: usize = 32;
 
-/// The header of a frame of pages.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PageHeader {
-    /// [`PAGE_MAGIC`].
-    pub magic: U32,
-    /// Number of pages that follow, at most [`MAX_PAGES`]; 0 ends the stream.
-    pub pages: U32,
-    /// Address of the first page in the process.
-    pub address: U64,
+wire_struct! {
+    /// The header of a frame of pages.
+    pub struct PageHeader, size = 16 {
+        /// [`PAGE_MAGIC`].
+        pub magic: U32,
+        /// Number of pages that follow, at most [`MAX_PAGES`]; 0 ends the stream.
+        pub pages: U32,
+        /// Address of the first page in the process.
+        pub address: U64,
+    }
 }
-const _: () = assert!(size_of::<PageHeader>() == 16);
 
 impl PageHeader {
     /// Returns the header for `pages` pages at `address`. Without pages it ends a stream or selects a process.
@@ -94,32 +84,26 @@ pub const REQUEST_MAGIC: u32 = 0x676d_5251;
 /// The same for a page fault that blocks a thread. Such requests have their own connection.
 pub const URGENT_MAGIC: u32 = 0x676d_5551;
 
-/// A post-copy request for at most [`MAX_PAGES`] pages. The source answers with a page stream.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PageRequest {
-    /// [`REQUEST_MAGIC`] or [`URGENT_MAGIC`].
-    pub magic: U32,
-    /// PID of the frozen process on the source.
-    pub pid: U32,
-    /// Address of the first page on the source.
-    pub start: U64,
-    /// End address, exclusive.
-    pub end: U64,
+wire_struct! {
+    /// A post-copy request for at most [`MAX_PAGES`] pages. The source answers with a page stream.
+    pub struct PageRequest, size = 24 {
+        /// [`REQUEST_MAGIC`] or [`URGENT_MAGIC`].
+        pub magic: U32,
+        /// PID of the frozen process on the source.
+        pub pid: U32,
+        /// Address of the first page on the source.
+        pub start: U64,
+        /// End address, exclusive.
+        pub end: U64,
+    }
 }
-const _: () = assert!(size_of::<PageRequest>() == 24);
 
-/// A range of pages to send, an element of the netlink attribute `ranges`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PageRange {
-    /// Address of the first page.
-    pub start: U64,
-    /// End address, exclusive.
-    pub end: U64,
+wire_struct! {
+    /// A range of pages to send, an element of the netlink attribute `ranges`.
+    pub struct PageRange, size = 16 {
+        /// Address of the first page.
+        pub start: U64,
+        /// End address, exclusive.
+        pub end: U64,
+    }
 }
-const _: () = assert!(size_of::<PageRange>() == 16);

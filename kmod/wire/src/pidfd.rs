@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! pidfds. The agent captures and recreates them; the module only lists them.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// Refers to a thread, not to its process. A bit of [`Pidfd::flags`].
 pub const PIDFD_THREAD: u32 = 1;
@@ -30,39 +26,33 @@ wire_enum! {
     }
 }
 
-/// A pidfd. Those with the same [`crate::file::File::inode`] refer to the same task.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Pidfd {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// [`PIDFD_THREAD`], [`PIDFD_AUTOKILL`], [`PIDFD_CORE_DUMP`].
-    pub flags: U32,
-    /// A [`Target`].
-    pub target: U32,
-    /// See [`Target`]; 0 for one outside.
-    pub number: U32,
+wire_struct! {
+    /// A pidfd. Those with the same [`crate::file::File::inode`] refer to the same task.
+    pub struct Pidfd, size = 16 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// [`PIDFD_THREAD`], [`PIDFD_AUTOKILL`], [`PIDFD_CORE_DUMP`].
+        pub flags: U32,
+        /// A [`Target`].
+        pub target: U32,
+        /// See [`Target`]; 0 for one outside.
+        pub number: U32,
+    }
 }
-const _: () = assert!(size_of::<Pidfd>() == 16);
 payload!(Pidfd, Pidfd);
 
-/// The pidfs inode number to restore for a process, which programs use to identify it. Only the destination agent
-/// writes this record, for the module.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PidfdInode {
-    /// A file descriptor of the process that is being restored.
-    pub fd: U32,
-    /// The thread whose unshared fd table has the descriptor; 0 otherwise.
-    pub tid: U32,
-    /// The inode number.
-    pub inode: U64,
+wire_struct! {
+    /// The pidfs inode number to restore for a process, which programs use to identify it. Only the destination agent
+    /// writes this record, for the module.
+    pub struct PidfdInode, size = 16 {
+        /// A file descriptor of the process that is being restored.
+        pub fd: U32,
+        /// The thread whose unshared fd table has the descriptor; 0 otherwise.
+        pub tid: U32,
+        /// The inode number.
+        pub inode: U64,
+    }
 }
-const _: () = assert!(size_of::<PidfdInode>() == 16);
 payload!(PidfdInode, PidfdInode);
 
 /// How a task exited.

@@ -1,17 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Process-wide state: IDs, admission facts, sharing, zombies, rlimits, clocks and namespaces.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I32;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 use zerocopy::FromBytes as _;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// Properties of a process that decide whether it can be migrated. Bits of [`Process::facts`].
 pub mod facts {
@@ -84,59 +80,56 @@ pub mod facts {
     pub const IO_CONTEXT_SHARED: u64 = 1 << 47;
 }
 
-/// A process. The records up to the next `Process` belong to it.
-///
-/// PIDs and TIDs in a stream are those of its first process's PID namespace. Tasks in nested namespaces also have
-/// [`InnerNumbers`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Process {
-    /// Its PID.
-    pub pid: U32,
-    /// PID in the initial namespace of the capturing host; 0 is never one.
-    pub host_pid: U32,
-    /// The parent's PID, 0 if outside.
-    pub parent_pid: U32,
-    /// TID of the parent's thread that the process is a child of (`__WNOTHREAD` of `wait4(2)`), 0 if outside.
-    pub parent_tid: U32,
-    /// Process group, 0 if outside.
-    pub group: U32,
-    /// Session, 0 if outside.
-    pub session: U32,
-    /// Number of threads; as many [`crate::thread::Thread`] records follow.
-    pub threads: U32,
-    /// See [`facts`].
-    pub facts: U64,
-    /// ID of the executable's [`crate::file::File`].
-    pub executable: U32,
-    /// ID of the working directory's [`crate::file::File`].
-    pub working_directory: U32,
-    /// ID of the root directory's [`crate::file::File`].
-    pub root_directory: U32,
-    /// Signal that the parent gets when the process exits.
-    pub exit_signal: U32,
-    /// As `umask(2)`.
-    pub umask: U32,
-    /// As `personality(2)`.
-    pub personality: U32,
-    /// As `/proc/PID/coredump_filter`.
-    pub coredump_filter: U32,
-    /// As `/proc/PID/oom_score_adj`.
-    pub oom_score_adj: I32,
-    /// Whether job control has stopped the process: see [`stop`].
-    pub stop: U32,
-    /// As `PR_GET_DUMPABLE`.
-    pub dumpable: u8,
-    /// As `PR_GET_CHILD_SUBREAPER`: 0 or 1.
-    pub subreaper: u8,
-    /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
-    pub outside: u8,
-    /// As `PR_TIMER_CREATE_RESTORE_IDS`: 1 if the program chooses its timer IDs.
-    pub chooses_timer_ids: u8,
+wire_struct! {
+    /// A process. The records up to the next `Process` belong to it.
+    ///
+    /// PIDs and TIDs in a stream are those of its first process's PID namespace. Tasks in nested namespaces also have
+    /// [`InnerNumbers`].
+    pub struct Process, size = 76 {
+        /// Its PID.
+        pub pid: U32,
+        /// PID in the initial namespace of the capturing host; 0 is never one.
+        pub host_pid: U32,
+        /// The parent's PID, 0 if outside.
+        pub parent_pid: U32,
+        /// TID of the parent's thread that the process is a child of (`__WNOTHREAD` of `wait4(2)`), 0 if outside.
+        pub parent_tid: U32,
+        /// Process group, 0 if outside.
+        pub group: U32,
+        /// Session, 0 if outside.
+        pub session: U32,
+        /// Number of threads; as many [`crate::thread::Thread`] records follow.
+        pub threads: U32,
+        /// See [`facts`].
+        pub facts: U64,
+        /// ID of the executable's [`crate::file::File`].
+        pub executable: U32,
+        /// ID of the working directory's [`crate::file::File`].
+        pub working_directory: U32,
+        /// ID of the root directory's [`crate::file::File`].
+        pub root_directory: U32,
+        /// Signal that the parent gets when the process exits.
+        pub exit_signal: U32,
+        /// As `umask(2)`.
+        pub umask: U32,
+        /// As `personality(2)`.
+        pub personality: U32,
+        /// As `/proc/PID/coredump_filter`.
+        pub coredump_filter: U32,
+        /// As `/proc/PID/oom_score_adj`.
+        pub oom_score_adj: I32,
+        /// Whether job control has stopped the process: see [`stop`].
+        pub stop: U32,
+        /// As `PR_GET_DUMPABLE`.
+        pub dumpable: u8,
+        /// As `PR_GET_CHILD_SUBREAPER`: 0 or 1.
+        pub subreaper: u8,
+        /// [`SESSION_OUTSIDE`], [`GROUP_OUTSIDE`].
+        pub outside: u8,
+        /// As `PR_TIMER_CREATE_RESTORE_IDS`: 1 if the program chooses its timer IDs.
+        pub chooses_timer_ids: u8,
+    }
 }
-const _: () = assert!(size_of::<Process>() == 76);
 payload!(Process, Process);
 
 /// The group stop state of a process, and what its parent has been notified of ([`Process::stop`]). 0 if it is running.
@@ -158,78 +151,69 @@ pub const SESSION_OUTSIDE: u8 = 1;
 /// The process group leader is alive and outside the stream.
 pub const GROUP_OUTSIDE: u8 = 2;
 
-/// The resources that a process shares with others of its stream. Each field is the PID of the first process that has
-/// the resource, or 0 if that is this process.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Sharing {
-    /// The address space (`CLONE_VM`). Memory and mappings are described with the first process.
-    pub memory: U32,
-    /// The fd table (`CLONE_FILES`). File descriptors and locks are described with the first process.
-    pub descriptors: U32,
-    /// Working directory, root directory and umask (`CLONE_FS`).
-    pub directories: U32,
-    /// The signal actions (`CLONE_SIGHAND`).
-    pub actions: U32,
-    /// The semaphore undo list (`CLONE_SYSVSEM`).
-    pub undo: U32,
+wire_struct! {
+    /// The resources that a process shares with others of its stream. Each field is the PID of the first process that has
+    /// the resource, or 0 if that is this process.
+    pub struct Sharing, size = 20 {
+        /// The address space (`CLONE_VM`). Memory and mappings are described with the first process.
+        pub memory: U32,
+        /// The fd table (`CLONE_FILES`). File descriptors and locks are described with the first process.
+        pub descriptors: U32,
+        /// Working directory, root directory and umask (`CLONE_FS`).
+        pub directories: U32,
+        /// The signal actions (`CLONE_SIGHAND`).
+        pub actions: U32,
+        /// The semaphore undo list (`CLONE_SYSVSEM`).
+        pub undo: U32,
+    }
 }
-const _: () = assert!(size_of::<Sharing>() == 20);
 payload!(Sharing, Sharing);
 
-/// A process that has exited and has not been reaped.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Zombie {
-    /// Its PID.
-    pub pid: U32,
-    /// Its PID in the initial namespace of the capturing host.
-    pub host_pid: U32,
-    /// As [`Process::parent_pid`]; the parent is described in the same stream.
-    pub parent_pid: U32,
-    /// As [`Process::parent_tid`].
-    pub parent_tid: U32,
-    /// As [`Process::group`].
-    pub group: U32,
-    /// As [`Process::session`].
-    pub session: U32,
-    /// As [`Process::exit_signal`].
-    pub exit_signal: U32,
-    /// Its wait status.
-    pub status: U32,
-    /// Its real UID.
-    pub uid: U32,
-    /// Its real GID.
-    pub gid: U32,
-    /// Name, padded with zeros.
-    pub comm: [u8; 16],
-    /// As [`Process::outside`].
-    pub outside: u8,
-    /// Zero.
-    pub reserved: [u8; 3],
+wire_struct! {
+    /// A process that has exited and has not been reaped.
+    pub struct Zombie, size = 60 {
+        /// Its PID.
+        pub pid: U32,
+        /// Its PID in the initial namespace of the capturing host.
+        pub host_pid: U32,
+        /// As [`Process::parent_pid`]; the parent is described in the same stream.
+        pub parent_pid: U32,
+        /// As [`Process::parent_tid`].
+        pub parent_tid: U32,
+        /// As [`Process::group`].
+        pub group: U32,
+        /// As [`Process::session`].
+        pub session: U32,
+        /// As [`Process::exit_signal`].
+        pub exit_signal: U32,
+        /// Its wait status.
+        pub status: U32,
+        /// Its real UID.
+        pub uid: U32,
+        /// Its real GID.
+        pub gid: U32,
+        /// Name, padded with zeros.
+        pub comm: [u8; 16],
+        /// As [`Process::outside`].
+        pub outside: u8,
+        /// Zero.
+        pub reserved: [u8; 3],
+    }
 }
-const _: () = assert!(size_of::<Zombie>() == 60);
 payload!(Zombie, Zombie, reserved = reserved);
 
 /// Maximum nesting depth of PID namespaces (`MAX_PID_NS_LEVEL`, include/linux/pid_namespace.h).
 pub const MAX_INNER_NUMBERS: usize = 32;
 
-/// The IDs of a thread, process group or session in PID namespaces nested below the first process's. The tail is an
-/// [`InnerNumber`] for each, outermost first.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "NSpid")]
-pub struct InnerNumbers {
-    /// Its ID in the PID namespace of the first process.
-    pub number: U32,
+wire_struct! {
+    /// The IDs of a thread, process group or session in PID namespaces nested below the first process's. The tail is an
+    /// [`InnerNumber`] for each, outermost first.
+    #[doc(alias = "NSpid")]
+    pub struct InnerNumbers, size = 4 {
+        /// Its ID in the PID namespace of the first process.
+        pub number: U32,
+    }
 }
-const _: () = assert!(size_of::<InnerNumbers>() == 4);
 payload!(InnerNumbers, InnerNumbers, tail = true);
 
 impl InnerNumbers {
@@ -239,93 +223,82 @@ impl InnerNumbers {
     }
 }
 
-/// A PID in one namespace, like `struct upid`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "upid")]
-pub struct InnerNumber {
-    /// The namespace, as [`Namespaces::pid`].
-    pub namespace: U32,
-    /// The PID.
-    pub number: U32,
+wire_struct! {
+    /// A PID in one namespace, like `struct upid`.
+    #[doc(alias = "upid")]
+    pub struct InnerNumber, size = 8 {
+        /// The namespace, as [`Namespaces::pid`].
+        pub namespace: U32,
+        /// The PID.
+        pub number: U32,
+    }
 }
-const _: () = assert!(size_of::<InnerNumber>() == 8);
 
 /// Number of resource limits on Linux (`RLIM_NLIMITS`, include/uapi/asm-generic/resource.h).
 pub const LIMIT_COUNT: usize = 16;
 
-/// One resource limit; `u64::MAX` is no limit.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Limit {
-    /// The soft limit.
-    pub current: U64,
-    /// The hard limit.
-    pub maximum: U64,
+wire_struct! {
+    /// One resource limit; `u64::MAX` is no limit.
+    pub struct Limit, size = 16 {
+        /// The soft limit.
+        pub current: U64,
+        /// The hard limit.
+        pub maximum: U64,
+    }
 }
 
-/// All resource limits, indexed by their uapi number.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "rlimit")]
-pub struct Limits {
-    /// By `RLIMIT_*`.
-    pub limits: [Limit; LIMIT_COUNT],
+wire_struct! {
+    /// All resource limits, indexed by their uapi number.
+    #[doc(alias = "rlimit")]
+    pub struct Limits, size = 256 {
+        /// By `RLIMIT_*`.
+        pub limits: [Limit; LIMIT_COUNT],
+    }
 }
 payload!(Limits, Limits);
 
-/// The process's clocks at one instant.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Clocks {
-    /// `CLOCK_REALTIME`, nanoseconds.
-    pub realtime: I64,
-    /// `CLOCK_MONOTONIC` in the process's view, nanoseconds.
-    pub monotonic: I64,
-    /// `CLOCK_BOOTTIME` in the process's view, nanoseconds.
-    pub boottime: I64,
-    /// What the time namespace adds to the host's monotonic clock, nanoseconds.
-    pub monotonic_offset: I64,
-    /// What the time namespace adds to the host's boottime clock, nanoseconds.
-    pub boottime_offset: I64,
+wire_struct! {
+    /// The process's clocks at one instant.
+    pub struct Clocks, size = 40 {
+        /// `CLOCK_REALTIME`, nanoseconds.
+        pub realtime: I64,
+        /// `CLOCK_MONOTONIC` in the process's view, nanoseconds.
+        pub monotonic: I64,
+        /// `CLOCK_BOOTTIME` in the process's view, nanoseconds.
+        pub boottime: I64,
+        /// What the time namespace adds to the host's monotonic clock, nanoseconds.
+        pub monotonic_offset: I64,
+        /// What the time namespace adds to the host's boottime clock, nanoseconds.
+        pub boottime_offset: I64,
+    }
 }
 payload!(Clocks, Clocks);
 
-/// The inode numbers of the namespaces a process is in, as in `/proc/PID/ns`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Namespaces {
-    /// Mount namespace.
-    pub mnt: U32,
-    /// UTS namespace.
-    pub uts: U32,
-    /// IPC namespace.
-    pub ipc: U32,
-    /// Network namespace.
-    pub net: U32,
-    /// PID namespace of the process.
-    pub pid: U32,
-    /// PID namespace for its children.
-    pub pid_for_children: U32,
-    /// User namespace of its credentials.
-    pub user: U32,
-    /// Cgroup namespace.
-    pub cgroup: U32,
-    /// Time namespace.
-    pub time: U32,
-    /// Time namespace for its children.
-    pub time_for_children: U32,
-    /// The last PID allocated in the process's PID namespace (`ns_last_pid`).
-    pub last_pid: U32,
+wire_struct! {
+    /// The inode numbers of the namespaces a process is in, as in `/proc/PID/ns`.
+    pub struct Namespaces, size = 44 {
+        /// Mount namespace.
+        pub mnt: U32,
+        /// UTS namespace.
+        pub uts: U32,
+        /// IPC namespace.
+        pub ipc: U32,
+        /// Network namespace.
+        pub net: U32,
+        /// PID namespace of the process.
+        pub pid: U32,
+        /// PID namespace for its children.
+        pub pid_for_children: U32,
+        /// User namespace of its credentials.
+        pub user: U32,
+        /// Cgroup namespace.
+        pub cgroup: U32,
+        /// Time namespace.
+        pub time: U32,
+        /// Time namespace for its children.
+        pub time_for_children: U32,
+        /// The last PID allocated in the process's PID namespace (`ns_last_pid`).
+        pub last_pid: U32,
+    }
 }
 payload!(Namespaces, Namespaces);

@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! ptrace: tracees, their tracers and their ptrace-stops.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use crate::signal::SIGINFO_SIZE;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// Attached by `PTRACE_SEIZE`. A bit of [`Trace::flags`].
 pub const SEIZED: u32 = 1;
@@ -55,27 +51,24 @@ wire_enum! {
     }
 }
 
-/// A thread that another process of the stream traces.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "ptrace")]
-pub struct Trace {
-    /// The thread.
-    pub tid: U32,
-    /// TID of its tracer.
-    pub tracer: U32,
-    /// `PTRACE_O_*`.
-    pub options: U32,
-    /// [`SEIZED`], [`SYSCALLS`], [`TOLD`], [`AGAIN`], [`OTHER_PRIVILEGES`], [`LISTENS`].
-    pub flags: U32,
-    /// A [`Stop`].
-    pub stop: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// The signal, for [`Stop::Signal`]; zero otherwise.
-    pub siginfo: [u8; SIGINFO_SIZE],
+wire_struct! {
+    /// A thread that another process of the stream traces.
+    #[doc(alias = "ptrace")]
+    pub struct Trace, size = 72 {
+        /// The thread.
+        pub tid: U32,
+        /// TID of its tracer.
+        pub tracer: U32,
+        /// `PTRACE_O_*`.
+        pub options: U32,
+        /// [`SEIZED`], [`SYSCALLS`], [`TOLD`], [`AGAIN`], [`OTHER_PRIVILEGES`], [`LISTENS`].
+        pub flags: U32,
+        /// A [`Stop`].
+        pub stop: U32,
+        /// Zero.
+        pub reserved: U32,
+        /// The signal, for [`Stop::Signal`]; zero otherwise.
+        pub siginfo: [u8; SIGINFO_SIZE],
+    }
 }
-const _: () = assert!(size_of::<Trace>() == 72);
 payload!(Trace, Trace, reserved = reserved);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Record framing, with its writer and reader.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
 use zerocopy::FromBytes;
@@ -16,32 +17,19 @@ pub const FLAG_CRITICAL: u8 = 1;
 /// Maximum payload of one record, in bytes: enough for a full XSAVE area or a path.
 pub const MAX_PAYLOAD: usize = 48 * 1024;
 
-/// The header of each record.
-// The derives have the names of the traits, and zerocopy exports both if another crate enables its feature `derive`.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    zerocopy_derive::FromBytes,
-    zerocopy_derive::IntoBytes,
-    zerocopy_derive::KnownLayout,
-    zerocopy_derive::Immutable,
-    zerocopy_derive::Unaligned,
-)]
-#[repr(C)]
-pub struct RecordHeader {
-    /// A [`Kind`].
-    pub kind: U16,
-    /// Version of the payload's structure.
-    pub version: u8,
-    /// [`FLAG_CRITICAL`]; other bits are zero.
-    pub flags: u8,
-    /// Bytes of payload that follow.
-    pub length: U32,
+wire_struct! {
+    /// The header of each record.
+    pub struct RecordHeader, size = 8 {
+        /// A [`Kind`].
+        pub kind: U16,
+        /// Version of the payload's structure.
+        pub version: u8,
+        /// [`FLAG_CRITICAL`]; other bits are zero.
+        pub flags: u8,
+        /// Bytes of payload that follow.
+        pub length: U32,
+    }
 }
-const _: () = assert!(size_of::<RecordHeader>() == 8);
 
 wire_enum! {
     /// The kinds of records. The discriminant is the number on the wire and never changes its meaning.

@@ -1,14 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! seccomp: strict mode and filters.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// [`Seccomp::mode`]: as `SECCOMP_MODE_STRICT`.
 pub const STRICT: u32 = 1;
@@ -30,40 +26,34 @@ pub const MAX_FILTERS: usize = 1 << 14;
 /// Maximum instructions of all filters of one process.
 pub const MAX_ALL_INSTRUCTIONS: usize = 1 << 22;
 
-/// One instruction of a filter, as `struct sock_filter`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Instruction {
-    /// The opcode.
-    pub code: U16,
-    /// Instructions to skip if the comparison is true.
-    pub jump_true: u8,
-    /// Instructions to skip if it is false.
-    pub jump_false: u8,
-    /// The operand.
-    pub k: U32,
+wire_struct! {
+    /// One instruction of a filter, as `struct sock_filter`.
+    pub struct Instruction, size = 8 {
+        /// The opcode.
+        pub code: U16,
+        /// Instructions to skip if the comparison is true.
+        pub jump_true: u8,
+        /// Instructions to skip if it is false.
+        pub jump_false: u8,
+        /// The operand.
+        pub k: U32,
+    }
 }
-const _: () = assert!(size_of::<Instruction>() == 8);
 
-/// A filter; the tail is its program, a list of [`Instruction`]. Filters form a tree that threads share: a thread has
-/// one filter and all its ancestors. A filter follows its parent.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SeccompFilter {
-    /// ID within its process, counting from 1.
-    pub id: U32,
-    /// The parent filter; 0 for none.
-    pub parent: U32,
-    /// [`LOG`], [`WAIT_KILLABLE`].
-    pub flags: U32,
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// A filter; the tail is its program, a list of [`Instruction`]. Filters form a tree that threads share: a thread has
+    /// one filter and all its ancestors. A filter follows its parent.
+    pub struct SeccompFilter, size = 16 {
+        /// ID within its process, counting from 1.
+        pub id: U32,
+        /// The parent filter; 0 for none.
+        pub parent: U32,
+        /// [`LOG`], [`WAIT_KILLABLE`].
+        pub flags: U32,
+        /// Zero.
+        pub reserved: U32,
+    }
 }
-const _: () = assert!(size_of::<SeccompFilter>() == 16);
 payload!(
     SeccompFilter,
     SeccompFilter,
@@ -71,20 +61,17 @@ payload!(
     reserved = reserved
 );
 
-/// The seccomp mode of a thread. A thread without this record has seccomp disabled.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct Seccomp {
-    /// TID of the thread.
-    pub tid: U32,
-    /// [`STRICT`] or [`FILTER`].
-    pub mode: U32,
-    /// The filter that was added last; 0 in strict mode.
-    pub filter: U32,
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// The seccomp mode of a thread. A thread without this record has seccomp disabled.
+    pub struct Seccomp, size = 16 {
+        /// TID of the thread.
+        pub tid: U32,
+        /// [`STRICT`] or [`FILTER`].
+        pub mode: U32,
+        /// The filter that was added last; 0 in strict mode.
+        pub filter: U32,
+        /// Zero.
+        pub reserved: U32,
+    }
 }
-const _: () = assert!(size_of::<Seccomp>() == 16);
 payload!(Seccomp, Seccomp, reserved = reserved);

@@ -1,35 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! x86 LDT and TLS segments, such as Wine creates for 32-bit code.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
-/// A segment, as `struct user_desc` (arch/x86/include/uapi/asm/ldt.h) describes it.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "ldt")]
-#[doc(alias = "user_desc")]
-pub struct Segment {
-    /// TID for a TLS segment (`set_thread_area(2)`); 0 for an LDT entry, which belongs to the address space
-    /// (`modify_ldt(2)`).
-    pub tid: U32,
-    /// `entry_number`
-    pub number: U32,
-    /// `base_addr`
-    pub base: U32,
-    /// Its last offset, in bytes or pages.
-    pub limit: U32,
-    /// [`BITS_32`], [`STACK`], [`CODE`], [`READ_OR_EXECUTE`], [`PAGES`], [`ABSENT`], [`USEABLE`].
-    pub flags: U32,
+wire_struct! {
+    /// A segment, as `struct user_desc` (arch/x86/include/uapi/asm/ldt.h) describes it.
+    #[doc(alias = "ldt")]
+    #[doc(alias = "user_desc")]
+    pub struct Segment, size = 20 {
+        /// TID for a TLS segment (`set_thread_area(2)`); 0 for an LDT entry, which belongs to the address space
+        /// (`modify_ldt(2)`).
+        pub tid: U32,
+        /// `entry_number`
+        pub number: U32,
+        /// `base_addr`
+        pub base: U32,
+        /// Its last offset, in bytes or pages.
+        pub limit: U32,
+        /// [`BITS_32`], [`STACK`], [`CODE`], [`READ_OR_EXECUTE`], [`PAGES`], [`ABSENT`], [`USEABLE`].
+        pub flags: U32,
+    }
 }
-const _: () = assert!(size_of::<Segment>() == 20);
 payload!(Segment, Segment);
 
 /// Bit of [`Segment::flags`]: `seg_32bit`.

@@ -2,13 +2,9 @@
 
 //! SELinux security contexts.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// Maximum length of a context.
 pub const MAX_CONTEXT: usize = 4095;
@@ -27,32 +23,26 @@ pub mod subject {
     pub const RUNTIME_FILE: u32 = 5;
 }
 
-/// The tail is a context, without a terminator.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SelinuxContext {
-    /// One of [`subject`].
-    pub subject: U32,
-    /// Which of those.
-    pub id: U32,
+wire_struct! {
+    /// The tail is a context, without a terminator.
+    pub struct SelinuxContext, size = 8 {
+        /// One of [`subject`].
+        pub subject: U32,
+        /// Which of those.
+        pub id: U32,
+    }
 }
-const _: () = assert!(size_of::<SelinuxContext>() == 8);
 payload!(SelinuxContext, SelinuxContext, tail = true);
 
-/// For the module: gives a socket the contexts of two others. All are file descriptors of the caller.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SelinuxSocket {
-    /// The socket.
-    pub fd: U32,
-    /// Has its context, and no other use.
-    pub template: U32,
-    /// Has the context of its peer. It equals `template` if there is none.
-    pub peer: U32,
+wire_struct! {
+    /// For the module: gives a socket the contexts of two others. All are file descriptors of the caller.
+    pub struct SelinuxSocket, size = 12 {
+        /// The socket.
+        pub fd: U32,
+        /// Has its context, and no other use.
+        pub template: U32,
+        /// Has the context of its peer. It equals `template` if there is none.
+        pub peer: U32,
+    }
 }
-const _: () = assert!(size_of::<SelinuxSocket>() == 12);
 payload!(SelinuxSocket, SelinuxSocket);

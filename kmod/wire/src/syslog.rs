@@ -2,16 +2,12 @@
 //! Unix sockets connected to syslog or the journal. The agent detects them; the module only reports that their peers
 //! are outside the tree.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use crate::unix::DATAGRAM;
 use crate::unix::STREAM;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 wire_enum! {
     /// A logging endpoint of the host. Wire values are stable; 0 is invalid.
@@ -47,17 +43,14 @@ impl LogService {
 /// The datagram socket of `sd_notify(3)`, which a service may stay connected to. A value of [`LogSocket::service`].
 pub const SERVICE_MANAGER: u32 = 4;
 
-/// A unix socket that is connected to a [`LogService`], and is reconnected on the destination. It follows its
-/// [`crate::unix::UnixSocket`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct LogSocket {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// A [`LogService`], or [`SERVICE_MANAGER`].
-    pub service: U32,
+wire_struct! {
+    /// A unix socket that is connected to a [`LogService`], and is reconnected on the destination. It follows its
+    /// [`crate::unix::UnixSocket`].
+    pub struct LogSocket, size = 8 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// A [`LogService`], or [`SERVICE_MANAGER`].
+        pub service: U32,
+    }
 }
-const _: () = assert!(size_of::<LogSocket>() == 8);
 payload!(LogSocket, LogSocket);

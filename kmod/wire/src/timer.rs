@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Interval timers (`setitimer(2)`) and POSIX timers (`timer_create(2)`).
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I64;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// `ITIMER_REAL` of include/uapi/linux/time.h.
 pub const ITIMER_REAL: u32 = 0;
@@ -18,23 +14,20 @@ pub const ITIMER_VIRTUAL: u32 = 1;
 /// `ITIMER_PROF`
 pub const ITIMER_PROF: u32 = 2;
 
-/// An armed interval timer.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct IntervalTimer {
-    /// [`ITIMER_REAL`], [`ITIMER_VIRTUAL`], [`ITIMER_PROF`].
-    pub which: U32,
-    /// Zero.
-    pub reserved: U32,
-    /// Expiry in nanoseconds, possibly in the past. [`ITIMER_REAL`]: `CLOCK_MONOTONIC` in the view of the process. The
-    /// others: the process's total tick-based CPU time, in user mode or ([`ITIMER_PROF`]) in both modes.
-    pub expires: I64,
-    /// The period, nanoseconds; 0 if it expires once.
-    pub interval: U64,
+wire_struct! {
+    /// An armed interval timer.
+    pub struct IntervalTimer, size = 24 {
+        /// [`ITIMER_REAL`], [`ITIMER_VIRTUAL`], [`ITIMER_PROF`].
+        pub which: U32,
+        /// Zero.
+        pub reserved: U32,
+        /// Expiry in nanoseconds, possibly in the past. [`ITIMER_REAL`]: `CLOCK_MONOTONIC` in the view of the process. The
+        /// others: the process's total tick-based CPU time, in user mode or ([`ITIMER_PROF`]) in both modes.
+        pub expires: I64,
+        /// The period, nanoseconds; 0 if it expires once.
+        pub interval: U64,
+    }
 }
-const _: () = assert!(size_of::<IntervalTimer>() == 24);
 payload!(IntervalTimer, IntervalTimer, reserved = reserved);
 
 /// [`PosixTimer::flags`]: a CPU-time timer has expired, and its signal is pending. For other timers the expiry shows
@@ -61,36 +54,33 @@ pub const fn cpu_clock_id(clock: u32) -> u32 {
     !((clock as i32 >> 3) as u32)
 }
 
-/// A POSIX timer.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct PosixTimer {
-    /// As `timer_t`.
-    pub id: U32,
-    /// As `clockid_t`; a CPU-time clock is in the kernel's encoding, which is negative.
-    pub clock: U32,
-    /// The clock of [`PosixTimer::expires`]: a relative `CLOCK_REALTIME` timer uses `CLOCK_MONOTONIC`.
-    pub base: U32,
-    /// As `sigev_notify`.
-    pub notify: U32,
-    /// As `sigev_signo`.
-    pub signal: U32,
-    /// The thread that the signal is for; 0 for the process.
-    pub tid: U32,
-    /// As `sigev_value`.
-    pub value: U64,
-    /// Expiry in nanoseconds, in the view of the process; in the past if its signal is still pending, 0 if disarmed.
-    pub expires: I64,
-    /// The period, nanoseconds; 0 if it expires once.
-    pub interval: U64,
-    /// `timer_getoverrun(2)` of the last signal.
-    pub last_overrun: I64,
-    /// The thread whose CPU time it measures; 0 for the process, and for other clocks.
-    pub clock_tid: U32,
-    /// [`EXPIRED`].
-    pub flags: U32,
+wire_struct! {
+    /// A POSIX timer.
+    pub struct PosixTimer, size = 64 {
+        /// As `timer_t`.
+        pub id: U32,
+        /// As `clockid_t`; a CPU-time clock is in the kernel's encoding, which is negative.
+        pub clock: U32,
+        /// The clock of [`PosixTimer::expires`]: a relative `CLOCK_REALTIME` timer uses `CLOCK_MONOTONIC`.
+        pub base: U32,
+        /// As `sigev_notify`.
+        pub notify: U32,
+        /// As `sigev_signo`.
+        pub signal: U32,
+        /// The thread that the signal is for; 0 for the process.
+        pub tid: U32,
+        /// As `sigev_value`.
+        pub value: U64,
+        /// Expiry in nanoseconds, in the view of the process; in the past if its signal is still pending, 0 if disarmed.
+        pub expires: I64,
+        /// The period, nanoseconds; 0 if it expires once.
+        pub interval: U64,
+        /// `timer_getoverrun(2)` of the last signal.
+        pub last_overrun: I64,
+        /// The thread whose CPU time it measures; 0 for the process, and for other clocks.
+        pub clock_tid: U32,
+        /// [`EXPIRED`].
+        pub flags: U32,
+    }
 }
-const _: () = assert!(size_of::<PosixTimer>() == 64);
 payload!(PosixTimer, PosixTimer);

@@ -1,31 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pty pairs whose master is inside the tree, and controlling terminals.
 
-use crate::numbered::wire_enum;
+use crate::define::wire_enum;
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::U16;
 use zerocopy::little_endian::U32;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// The master of its pair; otherwise its slave. A bit of [`TerminalFile::flags`].
 pub const TERMINAL_MASTER: u32 = 1;
 
-/// Links an open file to its pty pair.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct TerminalFile {
-    /// ID of its [`crate::file::File`].
-    pub file: U32,
-    /// ID of the [`Terminal`].
-    pub pair: U32,
-    /// [`TERMINAL_MASTER`].
-    pub flags: U32,
+wire_struct! {
+    /// Links an open file to its pty pair.
+    pub struct TerminalFile, size = 12 {
+        /// ID of its [`crate::file::File`].
+        pub file: U32,
+        /// ID of the [`Terminal`].
+        pub pair: U32,
+        /// [`TERMINAL_MASTER`].
+        pub flags: U32,
+    }
 }
 payload!(TerminalFile, TerminalFile);
 
@@ -51,55 +45,52 @@ pub mod pair {
     pub const ALL: u32 = (1 << 8) - 1;
 }
 
-/// One pty pair. All settings are the slave's; the master has none.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "pty")]
-pub struct Terminal {
-    /// ID within the stream; never 0.
-    pub pair: U32,
-    /// Its number in `/dev/pts`.
-    pub index: U32,
-    /// See [`pair`].
-    pub flags: U32,
-    /// The session whose controlling terminal it is, 0 for none.
-    pub session: U32,
-    /// The foreground process group, 0 for none.
-    pub foreground: U32,
-    /// Owner of the file in `/dev/pts`.
-    pub uid: U32,
-    /// Its group.
-    pub gid: U32,
-    /// Its permissions.
-    pub mode: U32,
-    /// As `termios2.c_iflag`, and so on.
-    pub input: U32,
-    /// `c_oflag`
-    pub output: U32,
-    /// `c_cflag`
-    pub control: U32,
-    /// `c_lflag`
-    pub local: U32,
-    /// `c_ispeed`
-    pub input_speed: U32,
-    /// `c_ospeed`
-    pub output_speed: U32,
-    /// As `winsize`.
-    pub rows: U16,
-    /// `ws_col`
-    pub columns: U16,
-    /// `ws_xpixel`
-    pub width: U16,
-    /// `ws_ypixel`
-    pub height: U16,
-    /// `c_cc`
-    pub characters: [u8; 19],
-    /// `c_line`
-    pub discipline: u8,
+wire_struct! {
+    /// One pty pair. All settings are the slave's; the master has none.
+    #[doc(alias = "pty")]
+    pub struct Terminal, size = 84 {
+        /// ID within the stream; never 0.
+        pub pair: U32,
+        /// Its number in `/dev/pts`.
+        pub index: U32,
+        /// See [`pair`].
+        pub flags: U32,
+        /// The session whose controlling terminal it is, 0 for none.
+        pub session: U32,
+        /// The foreground process group, 0 for none.
+        pub foreground: U32,
+        /// Owner of the file in `/dev/pts`.
+        pub uid: U32,
+        /// Its group.
+        pub gid: U32,
+        /// Its permissions.
+        pub mode: U32,
+        /// As `termios2.c_iflag`, and so on.
+        pub input: U32,
+        /// `c_oflag`
+        pub output: U32,
+        /// `c_cflag`
+        pub control: U32,
+        /// `c_lflag`
+        pub local: U32,
+        /// `c_ispeed`
+        pub input_speed: U32,
+        /// `c_ospeed`
+        pub output_speed: U32,
+        /// As `winsize`.
+        pub rows: U16,
+        /// `ws_col`
+        pub columns: U16,
+        /// `ws_xpixel`
+        pub width: U16,
+        /// `ws_ypixel`
+        pub height: U16,
+        /// `c_cc`
+        pub characters: [u8; 19],
+        /// `c_line`
+        pub discipline: u8,
+    }
 }
-const _: () = assert!(size_of::<Terminal>() == 84);
 payload!(Terminal, Terminal);
 
 wire_enum! {
@@ -118,28 +109,24 @@ wire_enum! {
     }
 }
 
-/// A chunk of the data queued in a pty pair. The tail is the data; the records of one pair are in order.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct TerminalData {
-    /// ID of the [`Terminal`].
-    pub pair: U32,
-    /// A [`Waiting`].
-    pub kind: U32,
+wire_struct! {
+    /// A chunk of the data queued in a pty pair. The tail is the data; the records of one pair are in order.
+    pub struct TerminalData, size = 8 {
+        /// ID of the [`Terminal`].
+        pub pair: U32,
+        /// A [`Waiting`].
+        pub kind: U32,
+    }
 }
 payload!(TerminalData, TerminalData, tail = true);
 
-/// The controlling terminal of a process.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct ControllingTerminal {
-    /// PID of the process.
-    pub pid: U32,
-    /// ID of the [`Terminal`].
-    pub pair: U32,
+wire_struct! {
+    /// The controlling terminal of a process.
+    pub struct ControllingTerminal, size = 8 {
+        /// PID of the process.
+        pub pid: U32,
+        /// ID of the [`Terminal`].
+        pub pair: U32,
+    }
 }
 payload!(ControllingTerminal, ControllingTerminal);

@@ -1,15 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Unix sockets: peers, options and queued messages.
 
+use crate::define::wire_struct;
 use crate::record::payload;
 use zerocopy::little_endian::I32;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
-use zerocopy_derive::FromBytes;
-use zerocopy_derive::Immutable;
-use zerocopy_derive::IntoBytes;
-use zerocopy_derive::KnownLayout;
-use zerocopy_derive::Unaligned;
 
 /// Bits of [`UnixSocket::flags`].
 pub mod property {
@@ -69,46 +65,43 @@ pub const MAX_NAME: usize = 108;
 /// Maximum open files in one message (`SCM_MAX_FD`).
 pub const MAX_RIGHTS: usize = 253;
 
-/// A unix socket. The tail is its name: a path, or a zero byte and an abstract name; empty without one.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct UnixSocket {
-    /// ID of its [`crate::file::File`], or an ID from [`FIRST_PENDING`] on.
-    pub file: U32,
-    /// ID of its peer; 0 for none.
-    pub peer: U32,
-    /// [`STREAM`], [`DATAGRAM`] or [`PACKETS`].
-    pub kind: U32,
-    /// Bits of [`property`].
-    pub flags: U32,
-    /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
-    pub shutdown: U32,
-    /// The `listen` backlog.
-    pub backlog: U32,
-    /// The pending error (`sk_err`); 0 for none.
-    pub error: U32,
-    /// `SO_SNDBUF` as `getsockopt` returns it.
-    pub send_buffer: U32,
-    /// `SO_RCVBUF` as `getsockopt` returns it.
-    pub receive_buffer: U32,
-    /// `SO_RCVLOWAT`
-    pub low_water: U32,
-    /// `SO_PEEK_OFF`; -1 if it is off.
-    pub peek_offset: I32,
-    /// `SO_PEERCRED`, in the PID namespace of the processes; 0 if the process is in another one, or gone.
-    pub peer_pid: U32,
-    /// `SO_PEERCRED`
-    pub peer_uid: U32,
-    /// `SO_PEERCRED`
-    pub peer_gid: U32,
-    /// `SO_SNDTIMEO`, microseconds; 0 for none.
-    pub send_timeout: U64,
-    /// `SO_RCVTIMEO`, likewise.
-    pub receive_timeout: U64,
+wire_struct! {
+    /// A unix socket. The tail is its name: a path, or a zero byte and an abstract name; empty without one.
+    pub struct UnixSocket, size = 72 {
+        /// ID of its [`crate::file::File`], or an ID from [`FIRST_PENDING`] on.
+        pub file: U32,
+        /// ID of its peer; 0 for none.
+        pub peer: U32,
+        /// [`STREAM`], [`DATAGRAM`] or [`PACKETS`].
+        pub kind: U32,
+        /// Bits of [`property`].
+        pub flags: U32,
+        /// `sk_shutdown`: 1 is `RCV_SHUTDOWN`, 2 is `SEND_SHUTDOWN`.
+        pub shutdown: U32,
+        /// The `listen` backlog.
+        pub backlog: U32,
+        /// The pending error (`sk_err`); 0 for none.
+        pub error: U32,
+        /// `SO_SNDBUF` as `getsockopt` returns it.
+        pub send_buffer: U32,
+        /// `SO_RCVBUF` as `getsockopt` returns it.
+        pub receive_buffer: U32,
+        /// `SO_RCVLOWAT`
+        pub low_water: U32,
+        /// `SO_PEEK_OFF`; -1 if it is off.
+        pub peek_offset: I32,
+        /// `SO_PEERCRED`, in the PID namespace of the processes; 0 if the process is in another one, or gone.
+        pub peer_pid: U32,
+        /// `SO_PEERCRED`
+        pub peer_uid: U32,
+        /// `SO_PEERCRED`
+        pub peer_gid: U32,
+        /// `SO_SNDTIMEO`, microseconds; 0 for none.
+        pub send_timeout: U64,
+        /// `SO_RCVTIMEO`, likewise.
+        pub receive_timeout: U64,
+    }
 }
-const _: () = assert!(size_of::<UnixSocket>() == 72);
 payload!(UnixSocket, UnixSocket, tail = true);
 
 /// Maximum path length of a socket without a [`UnixPlace`]. It leaves room in `sun_path` for an unused temporary name.
@@ -117,61 +110,52 @@ pub const MAX_PATH: usize = 90;
 /// The socket file has been unlinked. A bit of [`UnixFile::flags`].
 pub const PATH_GONE: u32 = 1;
 
-/// The socket file of a unix socket that is bound to a path. It follows the socket.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct UnixFile {
-    /// ID of the socket's [`crate::file::File`].
-    pub file: U32,
-    /// [`PATH_GONE`].
-    pub flags: U32,
-    /// Permissions.
-    pub mode: U32,
-    /// Owner.
-    pub uid: U32,
-    /// Group.
-    pub gid: U32,
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// The socket file of a unix socket that is bound to a path. It follows the socket.
+    pub struct UnixFile, size = 24 {
+        /// ID of the socket's [`crate::file::File`].
+        pub file: U32,
+        /// [`PATH_GONE`].
+        pub flags: U32,
+        /// Permissions.
+        pub mode: U32,
+        /// Owner.
+        pub uid: U32,
+        /// Group.
+        pub gid: U32,
+        /// Zero.
+        pub reserved: U32,
+    }
 }
-const _: () = assert!(size_of::<UnixFile>() == 24);
 payload!(UnixFile, UnixFile, reserved = reserved);
 
 /// The bound name was unlinked, and this is another link to the file. A bit of [`UnixPlace::flags`].
 pub const PLACE_LINKED: u32 = 1;
 
-/// The location of a socket file, if it differs from the bound name. The tail is the absolute path. It is not critical:
-/// a socket that cannot be restored without it has [`property::PLACED`].
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct UnixPlace {
-    /// ID of the socket's [`crate::file::File`].
-    pub file: U32,
-    /// [`PLACE_LINKED`] or 0.
-    pub flags: U32,
+wire_struct! {
+    /// The location of a socket file, if it differs from the bound name. The tail is the absolute path. It is not critical:
+    /// a socket that cannot be restored without it has [`property::PLACED`].
+    pub struct UnixPlace, size = 8 {
+        /// ID of the socket's [`crate::file::File`].
+        pub file: U32,
+        /// [`PLACE_LINKED`] or 0.
+        pub flags: U32,
+    }
 }
-const _: () = assert!(size_of::<UnixPlace>() == 8);
 payload!(UnixPlace, UnixPlace, tail = true, critical = false);
 
 /// The server end of a connection has no open file until it is accepted. Such sockets are numbered from here on, in queue order.
 pub const FIRST_PENDING: u32 = 1 << 30;
 
-/// A connection in the accept queue of a listener. Its [`UnixSocket`] has no name: it inherits the listener's.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct UnixPending {
-    /// [`UnixSocket::file`] of its server end.
-    pub socket: U32,
-    /// ID of the listener.
-    pub listener: U32,
+wire_struct! {
+    /// A connection in the accept queue of a listener. Its [`UnixSocket`] has no name: it inherits the listener's.
+    pub struct UnixPending, size = 8 {
+        /// [`UnixSocket::file`] of its server end.
+        pub socket: U32,
+        /// ID of the listener.
+        pub listener: U32,
+    }
 }
-const _: () = assert!(size_of::<UnixPending>() == 8);
 payload!(UnixPending, UnixPending);
 
 /// Values of [`SocketLink::role`].
@@ -186,20 +170,17 @@ pub mod link {
     pub const SENDS_TO: u32 = 4;
 }
 
-/// A socket whose peer is in another workload that migrates under the same commit. Only the source agent writes it.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct SocketLink {
-    /// ID of the socket. With [`link::CREATES`] and [`link::TAKES`] it has [`property::PEER_CLOSED`].
-    pub socket: U32,
-    /// One of [`link`].
-    pub role: U32,
-    /// An inode number on the source.
-    pub inode: U64,
+wire_struct! {
+    /// A socket whose peer is in another workload that migrates under the same commit. Only the source agent writes it.
+    pub struct SocketLink, size = 16 {
+        /// ID of the socket. With [`link::CREATES`] and [`link::TAKES`] it has [`property::PEER_CLOSED`].
+        pub socket: U32,
+        /// One of [`link`].
+        pub role: U32,
+        /// An inode number on the source.
+        pub inode: U64,
+    }
 }
-const _: () = assert!(size_of::<SocketLink>() == 16);
 payload!(SocketLink, SocketLink);
 
 /// Bits of [`UnixMessage::flags`].
@@ -214,31 +195,28 @@ pub mod message {
     pub const ALL: u32 = (1 << 3) - 1;
 }
 
-/// A queued message, or a chunk of stream data. The records of one socket are in order. The tail is the IDs of the open
-/// files in flight (`SCM_RIGHTS`), then the data. A survey omits the data.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-pub struct UnixMessage {
-    /// ID of the receiving socket.
-    pub file: U32,
-    /// ID of the sending socket; 0 if it is closed or outside the tree.
-    pub sender: U32,
-    /// Bits of [`message`].
-    pub flags: U32,
-    /// Number of open files.
-    pub rights: U32,
-    /// PID of the sender in the namespace of the processes; 0 if it is in another one, or gone.
-    pub pid: U32,
-    /// UID of the sender.
-    pub uid: U32,
-    /// GID of the sender.
-    pub gid: U32,
-    /// Zero.
-    pub reserved: U32,
+wire_struct! {
+    /// A queued message, or a chunk of stream data. The records of one socket are in order. The tail is the IDs of the open
+    /// files in flight (`SCM_RIGHTS`), then the data. A survey omits the data.
+    pub struct UnixMessage, size = 32 {
+        /// ID of the receiving socket.
+        pub file: U32,
+        /// ID of the sending socket; 0 if it is closed or outside the tree.
+        pub sender: U32,
+        /// Bits of [`message`].
+        pub flags: U32,
+        /// Number of open files.
+        pub rights: U32,
+        /// PID of the sender in the namespace of the processes; 0 if it is in another one, or gone.
+        pub pid: U32,
+        /// UID of the sender.
+        pub uid: U32,
+        /// GID of the sender.
+        pub gid: U32,
+        /// Zero.
+        pub reserved: U32,
+    }
 }
-const _: () = assert!(size_of::<UnixMessage>() == 32);
 payload!(UnixMessage, UnixMessage, tail = true, reserved = reserved);
 
 /// In [`UnixPeer::other`]: the lower bits are an index into the accept queue of the socket.
@@ -246,25 +224,22 @@ pub const OF_PENDING: u32 = 1 << 30;
 /// In [`UnixPeer::other`]: the lower bits are an index among the open files in flight in the socket.
 pub const OF_IN_FLIGHT: u32 = 1 << 31;
 
-/// The `SO_PEERCRED` to set on a socket. Only the destination agent writes this record, for the module.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
-)]
-#[repr(C)]
-#[doc(alias = "SO_PEERCRED")]
-pub struct UnixPeer {
-    /// A file descriptor of the process.
-    pub fd: U32,
-    /// 0 for that socket itself, 1 for its peer, or an index with [`OF_PENDING`] or [`OF_IN_FLIGHT`].
-    pub other: U32,
-    /// PID in the namespace of the process; 0 for none.
-    pub pid: U32,
-    /// UID.
-    pub uid: U32,
-    /// GID.
-    pub gid: U32,
-    /// The thread whose unshared fd table has the descriptor ([`crate::thread::Apart`]); 0 for the process's table.
-    pub tid: U32,
+wire_struct! {
+    /// The `SO_PEERCRED` to set on a socket. Only the destination agent writes this record, for the module.
+    #[doc(alias = "SO_PEERCRED")]
+    pub struct UnixPeer, size = 24 {
+        /// A file descriptor of the process.
+        pub fd: U32,
+        /// 0 for that socket itself, 1 for its peer, or an index with [`OF_PENDING`] or [`OF_IN_FLIGHT`].
+        pub other: U32,
+        /// PID in the namespace of the process; 0 for none.
+        pub pid: U32,
+        /// UID.
+        pub uid: U32,
+        /// GID.
+        pub gid: U32,
+        /// The thread whose unshared fd table has the descriptor ([`crate::thread::Apart`]); 0 for the process's table.
+        pub tid: U32,
+    }
 }
-const _: () = assert!(size_of::<UnixPeer>() == 24);
 payload!(UnixPeer, UnixPeer);

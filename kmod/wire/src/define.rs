@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Enums that travel as numbers.
+//! Defines the enums and structures of the wire.
 
 /// Defines an enum whose discriminants are its values on the wire, with `ALL` and `from_wire`.
 macro_rules! wire_enum {
@@ -31,3 +31,19 @@ macro_rules! wire_enum {
     };
 }
 pub(crate) use wire_enum;
+
+/// Defines a structure that is its own encoding: `repr(C)`, unaligned, valid for any bytes, and of exactly `size` bytes.
+macro_rules! wire_struct {
+    ($(#[$attribute:meta])* pub struct $name:ident, size = $size:literal { $($fields:tt)* }) => {
+        $(#[$attribute])*
+        // The derives have the names of the traits, and zerocopy exports both if another crate enables its feature `derive`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[derive(zerocopy_derive::FromBytes, zerocopy_derive::IntoBytes, zerocopy_derive::Unaligned)]
+        #[derive(zerocopy_derive::KnownLayout, zerocopy_derive::Immutable)]
+        #[repr(C)]
+        pub struct $name { $($fields)* }
+
+        const _: () = assert!(size_of::<$name>() == $size);
+    };
+}
+pub(crate) use wire_struct;
