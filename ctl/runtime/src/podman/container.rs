@@ -2,6 +2,7 @@
 //! Inspects and manages podman containers through the podman CLI.
 
 use crate::container::engine;
+use crate::container::failures;
 use crate::container::fence;
 use crate::container::image::ContainerImage;
 use crate::container::image::POD_PREFIX;
@@ -283,11 +284,14 @@ pub(super) fn load_profile(image: &str, archive: &[u8]) -> io::Result<()> {
 }
 
 /// Returns whether the process `monitor` is the `conmon` of this container.
-pub(crate) fn watches(monitor: u32, id: &str) -> bool {
-    let words = procfs::read(procfs::path::of(monitor, "cmdline")).unwrap_or_default();
-    let mut words = words.split(|byte| *byte == 0);
-    words.next().is_some_and(|name| name.ends_with(b"conmon"))
-        && words.any(|word| word == id.as_bytes())
+fn watches(monitor: u32, id: &str) -> io::Result<bool> {
+    let words = procfs::read(procfs::path::of(monitor, "cmdline")).unless_gone()?;
+    let mut words = words
+        .as_deref()
+        .unwrap_or_default()
+        .split(|byte| *byte == 0);
+    Ok(words.next().is_some_and(|name| name.ends_with(b"conmon"))
+        && words.any(|word| word == id.as_bytes()))
 }
 
 /// Stops `conmon`. The container may exit here while the outcome of the migration is in doubt, and `conmon` would
@@ -302,8 +306,13 @@ pub(crate) fn resume_monitor(id: &str, monitor: u32) {
 }
 
 fn signal_monitor(id: &str, monitor: u32, what: Signal) {
-    if watches(monitor, id) {
-        let _ = kill(Pid::from_raw(monitor as i32), what);
+    match watches(monitor, id) {
+        // It may have exited meanwhile.
+        Ok(true) => kill(Pid::from_raw(monitor as i32), what).unwrap_or_default(),
+        Ok(false) => {}
+        Err(error) => failures::report(&format!(
+            "cannot send {what} to the conmon of the container {id}: {error}"
+        )),
     }
 }
 
