@@ -7,7 +7,6 @@
 use pmig_host::logs::Log;
 use pmig_host::set_aside::now;
 use pmig_host::workload::Workload;
-use pmig_sys::command;
 use pmig_sys::command::Helper;
 use serde::Deserialize;
 use serde::Serialize;

@@ -473,3 +473,36 @@ fn record_chunks(records: &[u8]) -> Result<Vec<&[u8]>, KernelError> {
     }
     Ok(chunks)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::file::PipeData;
+    use pmig_wire::record;
+
+    struct Bytes(Vec<u8>);
+
+    impl record::Sink for Bytes {
+        type Error = std::convert::Infallible;
+
+        fn put(&mut self, bytes: &[u8]) -> Result<(), Self::Error> {
+            self.0.extend_from_slice(bytes);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn restore_is_cut_into_whole_records() {
+        let mut stream = Bytes(Vec::new());
+        for length in [40_000, 30_000, 10, 48_000, 0] {
+            let Ok(()) =
+                record::write(&mut stream, &PipeData { inode: 1.into() }, &vec![0; length]);
+        }
+        let chunks = record_chunks(&stream.0).expect("a record stream");
+        assert!(chunks
+            .iter()
+            .all(|chunk| chunk.len() <= MAX_ATTRIBUTE && Reader::new(chunk).all(|r| r.is_ok())));
+        assert_eq!(chunks.concat(), stream.0);
+        assert!(record_chunks(&stream.0[1..]).is_err());
+    }
+}
