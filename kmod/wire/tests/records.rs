@@ -363,7 +363,6 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::NetlinkSocket => record.parse::<NetlinkSocket>().map(drop),
         Kind::PacketSocket => record.parse::<PacketSocket>().map(drop),
         Kind::PacketMembership => record.parse::<PacketMembership>().map(drop),
-        _ => panic!("a kind without a payload: {:?}", record.kind),
     }
 }
 
@@ -529,7 +528,6 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::NetlinkSocket => of::<NetlinkSocket>(),
         Kind::PacketSocket => of::<PacketSocket>(),
         Kind::PacketMembership => of::<PacketMembership>(),
-        _ => panic!("a kind without a payload: {kind:?}"),
     }
 }
 
