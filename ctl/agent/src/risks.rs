@@ -52,6 +52,25 @@ pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
     enforce(all, accepted, &implied);
 }
 
+/// Returns whether `report` is a risk of a migration that holds for a checkpoint too. All do, but those that only come from
+/// being on another host than the files, peers and addresses that the job leaves where they are.
+pub(crate) fn concerns_checkpoint(report: &ObstacleReport) -> bool {
+    let of_distance = [
+        &obstacle::data::COPY_INCOMPLETE,
+        &obstacle::surroundings::LOCAL_CLIENTS,
+        &obstacle::surroundings::SCHEDULED_JOB,
+        &source::ADDRESS_CHANGES,
+        &source::CONTAINER_STAYS,
+        &source::DIRECTORY_STAYS,
+        &source::FILE_LOCK_LEAVES,
+        &source::INOTIFY_LEAVES,
+        &source::LISTENER_LEAVES,
+        &source::LOCAL_SERVICES,
+        &source::PACKET_LEAVES,
+    ];
+    obstacle::find(&report.code).is_some_and(|kind| kind.is_risk() && !of_distance.contains(&kind))
+}
+
 /// Returns what a recall accepts: the `accepted` codes, and the risks that were taken on the way out and that the way back ends.
 pub(crate) fn of_recall(accepted: &[String]) -> Vec<String> {
     let undone = [
@@ -147,6 +166,20 @@ mod tests {
         assert!(!judged(&[&source::PACKET_LEAVES], recalls).refuses());
         assert!(!judged(&[&source::CONTAINER_STAYS], recalls).refuses());
         assert!(judged(&[&source::DIRECTORY_STAYS], recalls).refuses());
+    }
+
+    #[test]
+    fn a_checkpoint_has_the_risks_of_what_it_would_lack() {
+        let concerns = |code| {
+            let kind = obstacle::find(code).expect("a code");
+            concerns_checkpoint(&Found::new(kind, "x").report())
+        };
+        for code in ["exit-status-lost", "session-keyring", "setting-stays"] {
+            assert!(concerns(code), "{code}");
+        }
+        for code in ["listener-leaves", "directory-stays", "tie-pipe"] {
+            assert!(!concerns(code), "{code}");
+        }
     }
 
     #[test]

@@ -119,6 +119,9 @@ pub(crate) struct SlurmArgs {
     /// As for `checkpoint`
     #[arg(long)]
     pub(crate) sever: bool,
+    /// The accepted risks.
+    #[command(flatten)]
+    pub(crate) risks: RiskArgs,
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true)]
     pub(crate) command: Vec<OsString>,

@@ -206,7 +206,11 @@ impl Save<'_> {
         mut all: Vec<ObstacleReport>,
         mode: CaptureMode,
     ) -> Result<Vec<ObstacleReport>, Failure> {
-        all.retain(|one| one.refuses() || NOTES.iter().any(|note| note.code == one.code));
+        all.retain(|report| {
+            report.refuses()
+                || risks::concerns_checkpoint(report)
+                || NOTES.iter().any(|note| note.code == report.code)
+        });
         // Records that form no tree have a refusal.
         if let Ok(mut tree) = own_tree(records) {
             let tie = if self.request.settings.severs {
@@ -240,13 +244,12 @@ impl Save<'_> {
                 all.extend(user.judge(&tree.to_records())?);
             }
         }
-        // A job that goes on loses nothing by its checkpoint.
-        if self.request.stops {
-            let severed = [&source::INPUT_UNSAVED, &source::ORPHAN_STAYS];
-            let implied = if self.request.settings.severs {
-                &severed[..]
-            } else {
-                &[]
+        // The first checkpoint of a schedule has decided for the others.
+        if !self.is_periodic {
+            // A job that goes on keeps its streams.
+            let implied = match self.request.settings.severs || !self.request.stops {
+                true => &[&source::INPUT_UNSAVED, &source::ORPHAN_STAYS][..],
+                false => &[],
             };
             risks::enforce(&mut all, Some(&self.request.accepted), implied);
         }

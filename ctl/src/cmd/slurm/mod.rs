@@ -134,7 +134,11 @@ impl Batch<'_> {
             _ if !is_only_copy => End::Stopped,
             (false, Some(_)) => {
                 self.clear_output()?;
-                let program = Program::restore(&self.context.socket, &self.allocation.directory)?;
+                let program = Program::restore(
+                    &self.context.socket,
+                    &self.allocation.directory,
+                    &self.arguments.risks.accept,
+                )?;
                 self.watch(program, &caught, self.arguments.every)?
             }
             (false, None) => {
@@ -252,7 +256,11 @@ impl Batch<'_> {
             timeout_ms: None,
             with_data: false,
             // `srun` gives each task a pipe, and a requeued job gets a new one.
-            accepted: vec![INPUT_UNSAVED.code.to_owned()],
+            accepted: [
+                &self.arguments.risks.accept[..],
+                &[INPUT_UNSAVED.code.into()],
+            ]
+            .concat(),
         };
         let saved = checkpoint::patiently(|| {
             checkpoint::save(

@@ -33,7 +33,11 @@ impl Program {
         })
     }
 
-    pub(super) fn restore(socket: &Path, directory: &Path) -> io::Result<Self> {
+    pub(super) fn restore(
+        socket: &Path,
+        directory: &Path,
+        accepted: &[String],
+    ) -> io::Result<Self> {
         let restored = File::from(memory::memfd(c"pmig-restored", false)?);
         let mut restore = Command::new(std::env::current_exe()?);
         restore.env(
@@ -41,7 +45,9 @@ impl Program {
             procfs::path::fd(std::process::id(), restored.as_raw_fd()),
         );
         restore
-            .args(["restore", "--requeued", "--overwrite", "--socket"])
+            .args(["restore", "--requeued", "--overwrite"])
+            .args(accepted.iter().map(|code| format!("--accept={code}")))
+            .arg("--socket")
             .arg(socket)
             .arg("--")
             .arg(directory);
