@@ -32,7 +32,7 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// The kinds of records. The discriminant is the number on the wire and never changes its meaning.
+    /// The kinds of records, in numerical order. The discriminant is the number on the wire and never changes its meaning.
     pub enum Kind: u16 {
         /// [`crate::process::Process`]
         Process = 1,
@@ -104,22 +104,6 @@ wire_enum! {
         IntervalTimer = 42,
         /// [`crate::timer::PosixTimer`]
         PosixTimer = 43,
-        /// [`crate::ghost_files::Contents`]
-        Contents = 64,
-        /// [`crate::ghost_files::FifoData`]
-        FifoData = 65,
-        /// [`crate::file::DetachedLock`]
-        DetachedLock = 66,
-        /// [`crate::file::FormerName`]
-        FormerName = 67,
-        /// [`crate::tty::TerminalFile`]
-        TerminalFile = 56,
-        /// [`crate::tty::Terminal`]
-        Terminal = 57,
-        /// [`crate::tty::TerminalData`]
-        TerminalData = 58,
-        /// [`crate::tty::ControllingTerminal`]
-        ControllingTerminal = 59,
         /// [`crate::unix::UnixSocket`]
         UnixSocket = 48,
         /// [`crate::unix::UnixMessage`]
@@ -136,6 +120,22 @@ wire_enum! {
         UnixPending = 54,
         /// [`crate::inet::InetShutdown`]
         InetShutdown = 55,
+        /// [`crate::tty::TerminalFile`]
+        TerminalFile = 56,
+        /// [`crate::tty::Terminal`]
+        Terminal = 57,
+        /// [`crate::tty::TerminalData`]
+        TerminalData = 58,
+        /// [`crate::tty::ControllingTerminal`]
+        ControllingTerminal = 59,
+        /// [`crate::ghost_files::Contents`]
+        Contents = 64,
+        /// [`crate::ghost_files::FifoData`]
+        FifoData = 65,
+        /// [`crate::file::DetachedLock`]
+        DetachedLock = 66,
+        /// [`crate::file::FormerName`]
+        FormerName = 67,
         /// [`crate::pidfd::Pidfd`]
         Pidfd = 72,
         /// [`crate::event::EpollPolling`]

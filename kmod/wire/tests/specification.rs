@@ -70,12 +70,14 @@ fn top(key: &str) -> Option<&'static str> {
 
 /// The variants of an enum in a source file: names in kebab-case, numbers, and the first sentence of the documentation.
 fn variants(source: &str, name: &str) -> Vec<(String, u64, String)> {
-    let header = format!("pub enum {name} {{");
-    let body = source.split_once(&header).expect("the enum is there").1;
-    let body = body.split_once("\n}").expect("the enum ends").0;
+    let is_header = |line: &&str| line.split([' ', ':']).take(3).eq(["pub", "enum", name]);
+    let lines = source.lines().map(str::trim);
+    let body = lines
+        .skip_while(|line| !is_header(line))
+        .take_while(|line| *line != "}");
     let mut doc = String::new();
     let mut variants = Vec::new();
-    for line in body.lines().map(str::trim) {
+    for line in body {
         if let Some(text) = line.strip_prefix("///") {
             if doc.is_empty() {
                 doc = text.trim().to_owned();
