@@ -194,7 +194,8 @@ fn candidates(
             formats.insert(id, format);
             let format = match format {
                 Format::Undecided if in_wal_mode.contains(of.path.as_slice()) => Format::Database,
-                Format::Undecided if !is_likely() => continue,
+                // An empty one is mostly a lock file. Random pages are rare, and the search decides about them.
+                Format::Undecided if of.file.size.get() == 0 && !is_likely() => continue,
                 Format::Other => continue,
                 format => format,
             };

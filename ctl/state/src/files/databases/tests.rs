@@ -138,9 +138,11 @@ const ENCRYPT: &str = "os.pwrite(3, os.urandom(4096), 0)";
 #[test]
 #[ignore = "needs root"]
 fn an_encrypted_database_is_found() -> io::Result<()> {
-    let python = Python::start(&format!(
-        "db = connect(); db.execute('create table t(n)'); {ENCRYPT}"
+    let mut python = Python::start(&format!(
+        "db = sqlite3.connect('vault'); db.execute('create table t(n)'); {ENCRYPT}"
     ))?;
+    // Neither its name nor, in this survey, a mapped library tells.
+    python.database.set_file_name("vault");
     assert_eq!(stored_ids(&python.survey()?).len(), 1);
     Ok(())
 }
