@@ -206,6 +206,9 @@ def unused_mounts() -> None:
 
     job = Evaluator("/var/tmp")
     assert served(job) == ["/data", "/squashed"]
+    job("fcntl.lockf(locked := open('/squashed/results/lock', 'w'), fcntl.LOCK_EX)")
+    is_refused(job.pid, "served-lock", "/squashed/results/lock")
+    job("locked.close()")
     job.move(1, "parent", "pipe")
     for point, kind in (("same", "nfs"), ("apps", "nfs"), ("data", "fuse"), ("squashed", "fuse")):
         job(f"subprocess.getoutput('stat -f -c %T /{point}').removesuffix('blk')", kind)

@@ -175,6 +175,9 @@ obstacles! {
     VISIT_IMPOSSIBLE, Refusal, Source, "P6", "visit-impossible",
         "the home node cannot serve {object}",
         "let the process emigrate instead, with --copy-files or --home=never";
+    SERVED_LOCK, Refusal, Both, "F17", "served-lock",
+        "the POSIX write lock on {object} would be free for a moment, because the home node has that file on a network file system",
+        "try again when the program has released it";
     DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
         "the working directory {object} is neither on a network file system nor copied",
         "copy it with --copy-files or --copy-dir, or keep the home node: use no such flag, or drain --temporary";

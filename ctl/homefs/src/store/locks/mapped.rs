@@ -84,10 +84,7 @@ impl Locks {
 
     /// Locks the whole file, if the client holds a lock on it.
     pub(in crate::store) fn seize(&mut self, inode: Inode) -> io::Result<()> {
-        let is_restoring = self
-            .holders_of(inode)
-            .any(|holder| holder.heirs.iter().any(|heir| !heir.is_finished()));
-        if is_restoring || self.mapped.contains_key(&inode) {
+        if self.mapped.contains_key(&inode) {
             return Ok(());
         }
         let mut all: Vec<Held> = Vec::new();

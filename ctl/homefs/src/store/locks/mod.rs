@@ -5,8 +5,7 @@
 //! its predecessor: that of an earlier session, or the frozen process's own. So no lock is free in between.
 //!
 //! For the POSIX locks of a frozen process the agent lends an open file that holds them too. A network file system does not
-//! allow that. There a thread waits for each write lock in the kernel, which queues later waiters behind it
-//! (`__locks_insert_block()`, fs/locks.c).
+//! allow that, so the agent refuses a write lock there.
 
 pub(super) mod deadlock;
 mod mapped;
@@ -34,8 +33,6 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::thread;
-use std::thread::JoinHandle;
 
 /// The last byte of a lock without an end.
 const END: u64 = i64::MAX as u64;
@@ -54,8 +51,6 @@ struct Holder {
     /// The handle and the PID of its last request.
     handle: Handle,
     pid: u32,
-    /// The threads that wait for write locks of the frozen process.
-    heirs: Vec<JoinHandle<nix::Result<i32>>>,
 }
 
 #[derive(Debug, Default)]
@@ -156,12 +151,6 @@ impl Locks {
             owner: lock.owner,
             is_whole: lock.is_whole,
         };
-        if let Some(holder) = self.holders.get_mut(&key) {
-            holder.heirs.retain(|heir| !heir.is_finished());
-            if !holder.heirs.is_empty() && lock.action != LockAction::Restore {
-                return Ok(None);
-            }
-        }
         match lock.action {
             LockAction::Test => {
                 self.testers.insert((session, lock.handle), lock.owner);
@@ -195,7 +184,7 @@ impl Locks {
             )?),
         };
         self.insert(key, lock, file.clone());
-        let outcome = self.set(key, lock, &file);
+        let outcome = self.set(lock, &file);
         if lock.action == LockAction::Unlock {
             self.release_unlocked();
         }
@@ -269,12 +258,11 @@ impl Locks {
                 (Some(old), LockAction::Unlock) => old.pid,
                 _ => lock.pid,
             },
-            heirs: old.map(|old| old.heirs).unwrap_or_default(),
         };
         self.holders.insert(key, holder);
     }
 
-    fn set(&mut self, key: Key, lock: &Lock, file: &File) -> io::Result<Option<Outcome>> {
+    fn set(&self, lock: &Lock, file: &File) -> io::Result<Option<Outcome>> {
         let is_unlock = lock.action == LockAction::Unlock;
         let raw = raw(lock.range, is_unlock);
         let result = match lock.is_whole {
@@ -293,14 +281,9 @@ impl Locks {
             Err(error) if lock.is_whole => return Err(error),
             Err(_) => {}
         }
-        match (conflict(file, lock.range)?, self.holders.get_mut(&key)) {
-            (Some((_, pid)), _) if !self.frozen.contains(&pid) => Err(Errno::EAGAIN.into()),
-            (Some(_), Some(holder)) if lock.action == LockAction::Restore => {
-                let file = file.try_clone()?;
-                // It fails only for lack of memory.
-                let wait = move || fcntl(&file, FcntlArg::F_OFD_SETLKW(&raw));
-                holder.heirs.push(thread::Builder::new().spawn(wait)?);
-                Ok(Some(Outcome::Done))
+        match conflict(file, lock.range)? {
+            Some((_, pid)) if !self.frozen.contains(&pid) || lock.action == LockAction::Restore => {
+                Err(Errno::EAGAIN.into())
             }
             // The frozen copy is about to end.
             _ => Ok(None),

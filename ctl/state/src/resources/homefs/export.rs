@@ -123,7 +123,7 @@ impl Export {
             self.stand_ins =
                 stand_ins::describe(tree).map_err(io("read the arguments of the processes"))?;
         }
-        self.locks = Loan::new(tree, self.server.pid)?;
+        self.locks = Loan::new(tree);
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use crate::image::references::invalid;
 use crate::resources::homefs::capture;
 use crate::resources::homefs::deleted;
 use crate::resources::homefs::intercept;
+use crate::resources::homefs::locks::network;
 use crate::resources::homefs::locks::shared;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
@@ -60,7 +61,9 @@ impl Resource for HomefsResource {
                 }
                 found.extend(deleted::refusals(tree));
                 found.extend(shared::refusals(tree));
+                found.extend(network::refusals(tree));
             }),
+            CheckHost(|tree, check| network::check(tree, &mut check.report)),
             RestoreSpawned(|tree, restore, options, _| {
                 intercept::install(restore.helper, tree, options)
             }),

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the file server the locks of the frozen processes.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::homefs::locks::file::has_local_locks;
@@ -12,29 +10,23 @@ use nix::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
-use pmig_host::paths::path_of;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
 use pmig_sys::credentials::Privileges;
-use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::procfs;
-use pmig_sys::procfs::tasks;
 use pmig_wire::file::open;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
-use std::path::Path;
-use std::path::PathBuf;
 
 /// An open file with `flock` or OFD locks, or a process with POSIX locks on one inode.
 #[derive(Debug)]
@@ -55,8 +47,8 @@ pub(crate) struct Loan {
 }
 
 impl Loan {
-    /// Finds the locks of the captured `tree`, for the process `server`.
-    pub(crate) fn new(tree: &Tree, server: u32) -> Result<Self, CaptureError> {
+    /// Finds the locks of the captured `tree`.
+    pub(crate) fn new(tree: &Tree) -> Self {
         let mut loan = Self {
             pids: tree.processes.iter().map(Image::host_pid).collect(),
             user: tree
@@ -69,8 +61,7 @@ impl Loan {
         let tables = tree.processes.iter().flat_map(Image::tables);
         let of_tables =
             tables.flat_map(|table| table.locks.iter().map(move |lock| (table.host_tid, lock)));
-        let (mut files, mut processes, mut remote) =
-            (HashSet::new(), HashMap::new(), HashSet::new());
+        let (mut files, mut processes) = (HashSet::new(), HashMap::new());
         for (tid, lock) in tree
             .detached_locks
             .iter()
@@ -100,46 +91,9 @@ impl Loan {
                         loan.owners.len() - 1
                     });
                 loan.owners[index].posix_locks.push(*lock);
-            } else if lock.exclusive.get() != 0 {
-                remote.insert(path_of(&of.path));
             }
         }
-        // Such a lock is free for a moment when the frozen process ends.
-        match loan
-            .other_user(server, &remote)
-            .map_err(io("find the users of locked files"))?
-        {
-            Some((pid, path)) => Err(CaptureError::Busy(format!(
-                "{} is locked for writing, and process {pid} has it open",
-                path.display()
-            ))),
-            None => Ok(loan),
-        }
-    }
-
-    /// Finds another process that has one of `paths` open.
-    fn other_user(
-        &self,
-        server: u32,
-        paths: &HashSet<&Path>,
-    ) -> io::Result<Option<(u32, PathBuf)>> {
-        if paths.is_empty() {
-            return Ok(None);
-        }
-        for pid in tasks::processes()? {
-            let pid = pid?;
-            // The server has the files that the destination has opened ahead.
-            if self.pids.contains(&pid) || [std::process::id(), server].contains(&pid) {
-                continue;
-            }
-            for link in tasks::fd_links(pid)? {
-                let path = fs::read_link(link).unless_unreadable()?;
-                if let Some(path) = path.filter(|path| paths.contains(path.as_path())) {
-                    return Ok(Some((pid, path)));
-                }
-            }
-        }
-        Ok(None)
+        loan
     }
 
     /// Sends the locks to the mailbox `server`. The processes are frozen in `session`.

@@ -6,6 +6,7 @@
 
 mod file;
 pub(super) mod lend;
+pub(super) mod network;
 pub mod reclaim;
 pub(super) mod shared;
 
