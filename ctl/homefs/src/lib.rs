@@ -25,6 +25,7 @@ mod sockets;
 mod paths;
 
 mod automount;
+mod programs;
 
 mod trail;
 

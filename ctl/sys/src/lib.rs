@@ -15,6 +15,7 @@ pub mod landlock;
 pub mod memory;
 pub mod namespace;
 pub mod net;
+pub mod open_gate;
 pub mod pam;
 pub mod park;
 pub mod sync;

@@ -176,7 +176,11 @@ impl Client {
             subject,
             ..self.own_caller()
         };
-        self.call(caller, (request, Context::default()), &[], sequel);
+        let context = Context {
+            is_restore: self.origin.is_none() && matches!(request, Call::Open { .. }),
+            ..Context::default()
+        };
+        self.call(caller, (request, context), &[], sequel);
     }
 
     pub(super) fn list_ahead(&mut self) {

@@ -79,7 +79,9 @@ impl Operation {
                 }
                 done => done,
             };
-            Ok((Effect::Done(done?), has_writer))
+            let done = done?;
+            self.protect(store).inspect_err(|_| self.undo_open(store))?;
+            Ok((Effect::Done(done), has_writer))
         };
         let effect = run();
         let search = self.search(store).unwrap_or_else(|error| {
@@ -122,6 +124,25 @@ impl Operation {
             }
         }
         executed
+    }
+
+    /// After an open: keeps a program from being overwritten. A restore opens it like any other file.
+    fn protect(&self, store: &mut Store) -> io::Result<()> {
+        match self.request {
+            Request::Open { handle, flags, .. } if flags & OPEN_FOR_EXEC != 0 => {
+                store.protect(self.session, handle)
+            }
+            Request::Open { handle, .. }
+                if self.context.is_restore && self.request.only_reads() =>
+            {
+                match store.protect(self.session, handle) {
+                    // So nobody runs it.
+                    Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => Ok(()),
+                    protected => protected,
+                }
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Closes the file of an open whose answer is an error.

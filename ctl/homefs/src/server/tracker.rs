@@ -19,6 +19,7 @@ use crate::protocol::Request;
 use crate::protocol::SessionId;
 use crate::protocol::Status;
 use crate::protocol::Target;
+use crate::protocol::OPEN_FOR_EXEC;
 use crate::server::grants::Grants;
 use crate::server::lanes::Call;
 use crate::server::lanes::Lane;
@@ -208,7 +209,9 @@ impl Tracker {
                 flags,
                 ..
             } => {
-                let is_plain = request.only_reads() && flags & libc::O_DIRECTORY == 0;
+                // A program that stayed open after its end could not be overwritten.
+                let is_plain =
+                    request.only_reads() && flags & (libc::O_DIRECTORY | OPEN_FOR_EXEC) == 0;
                 is_plain
                     && place.path.is_empty()
                     && self

@@ -11,6 +11,7 @@ mod tests;
 use crate::paths;
 use crate::paths::Inode;
 use crate::paths::Roots;
+use crate::programs::ProgramGuard;
 use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
@@ -72,6 +73,7 @@ struct OpenFile {
     inode: Inode,
     /// Whether only a worker may use it, because its file system may hang.
     is_remote: bool,
+    program: Option<ProgramGuard>,
 }
 
 /// What the sessions have open in the served directories.
@@ -281,9 +283,17 @@ impl Store {
             file,
             inode,
             is_remote,
+            program: None,
         };
         self.files.insert((session, handle), own);
         Ok(Done::File(found))
+    }
+
+    /// Keeps an open file from being overwritten, if it is a program.
+    pub(crate) fn protect(&mut self, session: SessionId, handle: Handle) -> io::Result<()> {
+        let open = self.files.get_mut(&(session, handle)).ok_or(Errno::EBADF)?;
+        open.program = ProgramGuard::new(&open.file)?;
+        Ok(())
     }
 
     pub(crate) fn close(&mut self, session: SessionId, handle: Handle) {

@@ -8,6 +8,7 @@ use crate::protocol::Lock;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::SessionId;
+use crate::protocol::OPEN_FOR_EXEC;
 use crate::store::OpenFile;
 use crate::store::Store;
 use crate::trail::Renewed;
@@ -38,11 +39,21 @@ pub(crate) struct SavedStore {
 impl Store {
     pub(crate) fn save(&self, root: &File) -> io::Result<SavedStore> {
         let mut files = Vec::new();
-        for (key, OpenFile { file, inode, .. }) in &self.files {
+        for (
+            key,
+            OpenFile {
+                file,
+                inode,
+                program,
+                ..
+            },
+        ) in &self.files
+        {
             files.push(SavedFile {
                 key: *key,
                 trail: Trail::of(root, file)?,
-                flags: fcntl(file, FcntlArg::F_GETFL)?,
+                flags: fcntl(file, FcntlArg::F_GETFL)?
+                    | program.as_ref().map_or(0, |_| OPEN_FOR_EXEC),
                 locks: self.locks.requests_for(*key)?,
                 is_mapped: self.locks.is_mapped(*inode),
             });
@@ -58,7 +69,7 @@ impl Store {
         Ok(SavedStore { files, waiting })
     }
 
-    /// A file that is gone, or whose lock another process has taken, is [lost](Self::lost).
+    /// A file that is gone, a program that is being written, or a file whose lock another process has taken, is [lost](Self::lost).
     pub(crate) fn resume(root: &File, renewed: &Renewed, saved: SavedStore) -> io::Result<Self> {
         let (mut store, mut mapped) = (Self::with_workers(), Vec::new());
         for one in saved.files {
@@ -81,10 +92,18 @@ impl Store {
                 };
             }
             if is_whole {
-                mapped.extend(one.is_mapped.then_some(one.key));
                 store.insert(one.key.0, one.key.1, file)?;
+            }
+            if is_whole && one.flags & OPEN_FOR_EXEC != 0 {
+                is_whole = match store.protect(one.key.0, one.key.1) {
+                    Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => false,
+                    protected => protected.map(|()| true)?,
+                };
+            }
+            if is_whole {
+                mapped.extend(one.is_mapped.then_some(one.key));
             } else {
-                store.locks.close(one.key.0, one.key.1);
+                store.close(one.key.0, one.key.1);
                 store.lost.insert(one.key);
             }
         }

@@ -8,6 +8,7 @@ mod locks;
 mod mappings;
 mod names;
 mod outages;
+mod programs;
 mod rig;
 mod rights;
 mod sockets;

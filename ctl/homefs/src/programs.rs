@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps the home node's processes from overwriting a program that a client runs, which would then run mixed code.
+//!
+//! Only a local process makes the kernel give `ETXTBSY`. So fanotify holds up each open of the program, and fails it with
+//! `EPERM` if the inode has a writer: an open has its write access before that event (`do_dentry_open()`, fs/open.c).
+//! Like the kernel's protection, this leaves out libraries, scripts and network file systems.
+
+use crate::credentials;
+use crate::paths;
+use crate::paths::Inode;
+use nix::errno::Errno;
+use nix::sys::statfs;
+use pmig_sys::file;
+use pmig_sys::open_gate::OpenGate;
+use pmig_sys::sync::lock;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::thread;
+
+/// The offset of `e_entry` in an ELF header. A library has none.
+const ENTRY_AT: usize = 24;
+/// `statfs` types of local file systems that are not cached: ZFS, F2FS and bcachefs.
+const OTHER_LOCAL: [i64; 3] = [0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e];
+/// A UID has only 128 fanotify groups, so each server charges its own to this plus its PID.
+const FIRST_ACCOUNT: u32 = 0xf000_0000;
+
+struct Programs {
+    gate: Option<Arc<OpenGate>>,
+    /// The number of [`ProgramGuard`]s of each inode.
+    guards: BTreeMap<Inode, usize>,
+}
+
+static PROGRAMS: Mutex<Programs> = Mutex::new(Programs {
+    gate: None,
+    guards: BTreeMap::new(),
+});
+
+/// Protects a program until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ProgramGuard {
+    gate: Arc<OpenGate>,
+    file: File,
+    inode: Inode,
+}
+
+fn is_local_program(file: &File) -> io::Result<bool> {
+    let is_local = !file::may_be_shared(file.as_fd())
+        || statfs::fstatfs(file)
+            .is_ok_and(|found| OTHER_LOCAL.contains(&found.filesystem_type().0));
+    let mode = is_local.then(|| paths::stat(file)).transpose()?;
+    if !mode.is_some_and(|status| !status.is_directory() && status.mode & 0o111 != 0) {
+        return Ok(false);
+    }
+    let mut header = [0; ENTRY_AT + 4];
+    paths::read_at(file, &mut header, 0)?;
+    Ok(header.starts_with(b"\x7fELF") && header[ENTRY_AT..] != [0; 4])
+}
+
+/// The calling thread must have root's rights, which the new one inherits.
+fn start_gate() -> io::Result<Arc<OpenGate>> {
+    let mut account = credentials::Credentials::current()?;
+    account.user.uid = FIRST_ACCOUNT + std::process::id();
+    let gate = Arc::new(credentials::with(Some(&account), OpenGate::new)??);
+    let shared = gate.clone();
+    thread::Builder::new().spawn(move || loop {
+        // After an error the kernel has failed that open, or its task has been killed.
+        let _ = shared.decide(|file| !matches!(file::has_conflicting_open(file, false), Ok(true)));
+    })?;
+    Ok(gate)
+}
+
+impl ProgramGuard {
+    /// Returns `None` unless the read-only `file` is a program. Fails with `ETXTBSY` if it is open for writing.
+    pub(crate) fn new(file: &File) -> io::Result<Option<Self>> {
+        if !is_local_program(file)? {
+            return Ok(None);
+        }
+        credentials::as_root(|| {
+            let guard = Self::add(file.try_clone()?)?;
+            match file::has_conflicting_open(file.as_fd(), false) {
+                Ok(true) => Err(Errno::ETXTBSY.into()),
+                // With `fs.leases-enable=0` nothing can be told.
+                _ => Ok(Some(guard)),
+            }
+        })
+    }
+
+    fn add(file: File) -> io::Result<Self> {
+        let (inode, mut programs) = (paths::inode(&file)?, lock(&PROGRAMS));
+        let gate = programs.gate.clone().map_or_else(start_gate, Ok)?;
+        programs.gate = Some(gate.clone());
+        gate.set(file.as_fd(), true)?;
+        *programs.guards.entry(inode).or_default() += 1;
+        Ok(Self { gate, file, inode })
+    }
+}
+
+impl Drop for ProgramGuard {
+    fn drop(&mut self) {
+        let mut programs = lock(&PROGRAMS);
+        match programs.guards.get_mut(&self.inode) {
+            Some(count @ 2..) => *count -= 1,
+            _ => {
+                programs.guards.remove(&self.inode);
+                // After an error the program stays protected until the server ends.
+                let _ = credentials::as_root(|| self.gate.set(self.file.as_fd(), false));
+            }
+        }
+    }
+}
