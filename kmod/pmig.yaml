@@ -272,13 +272,14 @@ operations:
       value: 2
       doc: >-
         Describes running processes without disturbing them. Processes that have exited are skipped; the first must
-        exist.
+        exist. With tid instead of pids, it describes only the Landlock domain of that thread.
       attribute-set: pmig
       flags: [ admin-perm ]
       dump:
         request:
           attributes:
             - pids
+            - tid
         reply:
           attributes:
             - records

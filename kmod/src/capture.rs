@@ -127,6 +127,19 @@ pub(crate) fn capture(
     Ok((records.into_bytes(), moving))
 }
 
+/// Captures only the Landlock domain of a thread.
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
+pub(crate) fn landlock_domain(task: Task) -> Result<KVVec<u8>> {
+    let mut records = Records::new();
+    landlock::capture_task(&mut records, task)?;
+    Ok(records.into_bytes())
+}
+
+#[cfg(not(CONFIG_SECURITY_LANDLOCK))]
+pub(crate) fn landlock_domain(_: Task) -> Result<KVVec<u8>> {
+    Ok(KVVec::new())
+}
+
 /// Captures the process at index `place` of `relations`.
 fn section(
     records: &mut Records,

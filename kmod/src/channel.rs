@@ -494,6 +494,10 @@ impl Handler for Channel {
     fn dump(request: &Request<'_>) -> Result<Dump, Failure> {
         fault::point(format_args!("request {:?}", request.command()))?;
         match request.command() {
+            Command::Survey if request.bytes(Attribute::Tid).is_some() => {
+                let task = Task::find(request.u32(Attribute::Tid)?).ok_or(ESRCH)?;
+                Ok(Dump::records(capture::landlock_domain(task)?))
+            }
             Command::Survey => survey(request),
             Command::Capture => capture_session(request),
             Command::Status => status(),

@@ -37,6 +37,7 @@ def prepare():
         path.mkdir(parents=True)
     (TOP / "data/input").write_text("input")
     shutil.copy("/usr/bin/echo", TOP / "built")
+    shutil.copy("/usr/bin/cat", TOP / "cat")
     shutil.copy("/usr/bin/echo", ONLY_AT_HOME)
     run(0, f"chown -R 65534:65534 {TOP}; rm -f /tmp/quick.out")
 
@@ -51,6 +52,22 @@ def serve(family, address):
 
 def is_locked(path):
     return subprocess.call(["flock", "-n", path, "true"]) == 1
+
+
+def sandboxes(job, other):
+    """Children of a visitor confine themselves with Landlock, and try two ports, an abstract socket and a signal at home."""
+    with serve(socket.AF_INET, ("127.0.0.1", 0)) as first, serve(socket.AF_INET, ("127.0.0.1", 0)) as second, serve(socket.AF_UNIX, "\0sandbox"):
+        ports = [server.getsockname()[1] for server in (first, second)]
+        program = f"""
+import ctypes, os, socket, struct, sys
+libc = ctypes.CDLL(None)
+ruleset = libc.syscall(444, struct.pack('3Q', *map(int, sys.argv[1:])), 24, 0)
+libc.syscall(445, ruleset, 2, struct.pack('2Q', 2, {ports[0]}), 0)
+assert libc.prctl(38, 1, 0, 0, 0) == libc.syscall(446, ruleset, 0) == 0
+print(*(socket.socket().connect_ex(('127.0.0.1', port)) for port in {ports}), end=' ')
+print(socket.socket(socket.AF_UNIX).connect_ex(bytes(1) + b'sandbox'), libc.kill({other}, 0), end='')"""
+        for handled, expected in ((["1", "0", "0"], b"0 0 0 0"), (["0", "2", "3"], b"0 13 1 -1")):
+            job(f"subprocess.check_output({['python3', '-c', program, *handled]})", expected)
 
 
 def day(by_user=0):
@@ -78,6 +95,16 @@ def day(by_user=0):
             assert connection.recv(9) == b"new"
             uid = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1]
             assert uid == (65534 if server.family == socket.AF_UNIX else -1)
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        server.settimeout(PATIENCE)
+        job(f"socket.socket(type=socket.SOCK_DGRAM).sendto(b'metric', {server.getsockname()})", 6)
+        assert server.recv(9) == b"metric"
+    job(f"running = subprocess.Popen(['{TOP}/cat'], stdin=subprocess.PIPE)")
+    assert "not permitted" in run(0, f"! cp /usr/bin/echo {TOP}/cat 2>&1")
+    job("_ = running.communicate()")
+    until(0, f"cp /usr/bin/echo {TOP}/cat")
+    sandboxes(job, other.pid)
     job("port = socket.create_server(('127.0.0.1', 7044)); _ = os.listdir()")
 
     def reach():

@@ -164,7 +164,7 @@ pub(crate) const FIRST_ACCEPTED: ChannelId = 1 << 29;
 /// An address of the home node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Address {
-    /// On loopback.
+    /// On loopback; UDP for a datagram socket.
     Tcp(SocketAddr),
     /// Without its first byte.
     Abstract(Vec<u8>),

@@ -4,15 +4,22 @@
 use crate::protocol::Address;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+
+/// A visitor has the /etc/resolv.conf of its host, which may name a resolver on loopback.
+const DNS_PORT: u16 = 53;
 
 /// Returns the root directory of a view.
 pub(crate) fn root() -> Place {
@@ -64,6 +71,49 @@ pub(crate) fn parse(name: &[u8]) -> Option<Address> {
     }
 }
 
+/// Returns the loopback address that a `connect` to `address` reaches, if it does.
+pub(crate) fn loopback(address: SocketAddr) -> Option<SocketAddr> {
+    let ip = match address.ip().to_canonical() {
+        ip if ip.is_loopback() => ip,
+        ip if !ip.is_unspecified() => return None,
+        ip if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
+        _ => Ipv6Addr::LOCALHOST.into(),
+    };
+    Some(SocketAddr::new(ip, address.port()))
+}
+
+/// Returns the address of the home node that a visitor means by `address`, if it means one.
+pub(crate) fn at_home(address: SocketAddr) -> Option<SocketAddr> {
+    loopback(address).filter(|address| address.port() != DNS_PORT)
+}
+
+pub(crate) fn is_udp(socket: &OwnedFd) -> bool {
+    let option = |name| net::number_option(socket.as_fd(), (libc::SOL_SOCKET, name)).ok();
+    option(libc::SO_TYPE) == Some(libc::SOCK_DGRAM)
+        && option(libc::SO_PROTOCOL) == Some(libc::IPPROTO_UDP)
+        && option(libc::SO_DOMAIN) != Some(libc::AF_NETLINK)
+}
+
+/// Returns the port of each bound UDP socket of this network namespace, by its inode number.
+pub(crate) fn udp_sockets() -> io::Result<HashMap<u64, u16>> {
+    let parse = |line: &str| {
+        let mut words = line.split_ascii_whitespace();
+        let port = u16::from_str_radix(words.nth(1)?.split_once(':')?.1, 16).ok()?;
+        Some((words.nth(7)?.parse::<u64>().ok()?, port))
+    };
+    let mut all = HashMap::new();
+    for table in ["net/udp", "net/udp6"] {
+        let text = procfs::read_to_string(procfs::path::of(procfs::path::SELF, table));
+        all.extend(
+            text.unless_gone()?
+                .unwrap_or_default()
+                .lines()
+                .filter_map(parse),
+        );
+    }
+    Ok(all)
+}
+
 /// Returns a new socket for a loopback address or an abstract name, and the `struct sockaddr` of that.
 pub(crate) fn open(kind: i32, address: &Address) -> io::Result<(OwnedFd, Vec<u8>)> {
     let (family, name) = match address {
@@ -78,17 +128,24 @@ pub(crate) fn open(kind: i32, address: &Address) -> io::Result<(OwnedFd, Vec<u8>
     Ok((socket(family, kind)?, name))
 }
 
-/// Returns a new socket of a kind that has connections.
+/// Returns a new socket of a kind that is relayed.
 pub(crate) fn socket(family: i32, kind: i32) -> io::Result<OwnedFd> {
     match kind & !libc::SOCK_NONBLOCK {
         libc::SOCK_STREAM => net::socket(family, kind, 0),
         libc::SOCK_SEQPACKET if family == libc::AF_UNIX => net::socket(family, kind, 0),
+        libc::SOCK_DGRAM if family != libc::AF_UNIX => net::socket(family, kind, 0),
         _ => Err(Errno::ESOCKTNOSUPPORT.into()),
     }
 }
 
+/// Fails with `ECONNREFUSED` if nobody has the address, for UDP too.
 pub(crate) fn connect(kind: i32, address: &Address) -> io::Result<OwnedFd> {
     let (socket, name) = open(kind, address)?;
+    if let (libc::SOCK_DGRAM, Address::Tcp(target)) = (kind, address) {
+        if !udp_sockets()?.values().any(|port| *port == target.port()) {
+            return Err(Errno::ECONNREFUSED.into());
+        }
+    }
     net::connect(socket.as_fd(), &name).map(|()| socket)
 }
 

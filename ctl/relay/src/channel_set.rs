@@ -17,6 +17,7 @@ use pmig_sys::net;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpStream;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
@@ -50,7 +51,7 @@ impl ChannelSet {
         }
     }
 
-    /// Adds a connected unix or TCP socket that no other process has. `sender` are the IDs of the process at the other
+    /// Adds a connected unix, TCP or UDP socket that no other process has. `sender` are the IDs of the process at the other
     /// end of the channel.
     pub fn add_socket(&mut self, id: ChannelId, fd: OwnedFd, sender: [u32; 2]) -> io::Result<()> {
         let option = |name| net::number_option(fd.as_fd(), (libc::SOL_SOCKET, name));
@@ -62,6 +63,10 @@ impl ChannelSet {
                 peer_ids: [peer.uid(), peer.gid()],
             };
             (endpoint, fd)
+        } else if option(libc::SO_TYPE)? == libc::SOCK_DGRAM {
+            let socket = UdpSocket::from(fd);
+            let ends = [socket.local_addr()?, socket.peer_addr()?];
+            (Endpoint::Udp(ends), socket.into())
         } else {
             let socket = TcpStream::from(fd);
             // The process's own socket has delayed what was to be delayed.
@@ -83,6 +88,14 @@ impl ChannelSet {
         channel.passing.sender = Some(sender);
         self.all.insert(id, channel);
         Ok(())
+    }
+
+    /// Relays what a UDP socket has queued, and ends its channel. It has no end of file.
+    pub fn close(&mut self, id: ChannelId, stream: &mut Stream) {
+        if let Some(mut channel) = self.all.remove(&id) {
+            while channel.read(stream, &mut self.buffer) {}
+            channel.close(stream);
+        }
     }
 
     /// Returns whether all that was received is written.

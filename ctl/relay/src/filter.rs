@@ -15,6 +15,14 @@ const ALWAYS: [i64; 5] = [
     libc::SYS_syncfs,
     libc::SYS_sync,
 ];
+/// The calls that may name the receiver of a datagram, each with the index of an argument. `sendto` is handed over if that
+/// has one of these bits, as the size of an IP address does. A filter cannot read the message of the others, so they are
+/// handed over unless they have a flag that only connections need.
+const SENDS: [(i64, u32, u32, bool); 3] = [
+    (libc::SYS_sendto, 5, !0xf, true),
+    (libc::SYS_sendmsg, 2, libc::MSG_NOSIGNAL as u32, false),
+    (libc::SYS_sendmmsg, 3, libc::MSG_NOSIGNAL as u32, false),
+];
 /// `AUDIT_ARCH_X86_64`
 const ARCHITECTURE: u32 = 0xc000_003e;
 /// Offsets in `struct seccomp_data`.
@@ -43,6 +51,16 @@ pub fn program(pids: &[u32]) -> Vec<u8> {
             .into_iter()
             .flat_map(|call| [equals(call as u32, 0, 1), notify]),
     );
+    all.extend(SENDS.into_iter().flat_map(|(call, index, bits, if_set)| {
+        let (yes, no) = (u8::from(!if_set), u8::from(if_set));
+        [
+            equals(call as u32, 0, 4),
+            load(FIRST_ARGUMENT_AT + 8 * index),
+            (libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, yes, no, bits),
+            notify,
+            allow,
+        ]
+    }));
     all.extend([
         equals(libc::SYS_kill as u32, 1, 0),
         allow,

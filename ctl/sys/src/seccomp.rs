@@ -60,6 +60,8 @@ pub enum Verdict {
     Continue,
     /// It returns 0.
     Done,
+    /// It returns this.
+    Value(u64),
     /// It fails with this errno.
     Failed(i32),
 }
@@ -115,14 +117,15 @@ impl Listener {
 
     /// Ends the wait of a call. It fails with `ENOENT` if the task has been killed.
     pub fn answer(&self, call: &Notification, verdict: Verdict) -> io::Result<()> {
-        let (error, flags) = match verdict {
-            Verdict::Continue => (0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
-            Verdict::Done => (0, 0),
-            Verdict::Failed(number) => (number.saturating_neg(), 0),
+        let (val, error, flags) = match verdict {
+            Verdict::Continue => (0, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
+            Verdict::Done => (0, 0, 0),
+            Verdict::Value(value) => (value as i64, 0, 0),
+            Verdict::Failed(number) => (0, number.saturating_neg(), 0),
         };
         let own = libc::seccomp_notif_resp {
             id: call.id,
-            val: 0,
+            val,
             error,
             flags,
         };

@@ -30,7 +30,7 @@ wire_enum! {
         /// Returns the module's versions. Reply: `Abi`, `ModuleVersion`, `Release`, `Harvested`.
         Hello = 1,
         /// Dump. Describes the running processes `Pids` without disturbing them. Reply: `Records`, several. Processes that
-        /// have exited are skipped; the first must exist.
+        /// have exited are skipped; the first must exist. With `Tid` instead: only the Landlock domain of that thread.
         Survey = 2,
         /// Creates a session. Request: `Role`, `Migration`. Reply: `Session`.
         SessionNew = 3,

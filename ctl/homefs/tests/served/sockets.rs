@@ -9,12 +9,16 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_sys::setns;
+use std::fs;
+use std::fs::File;
 use std::io::BufRead;
 use std::io::BufReader;
 use std::io::Read;
 use std::io::Write;
 use std::net::TcpListener;
 use std::net::TcpStream;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
@@ -252,4 +256,92 @@ print(*(fails(lambda: os.kill(*call)) for call in [(one, 0), (roots, 9), (one, 1
     // Both hosts have one PID namespace here, where this would be `EPERM`.
     until(|| view.python(&format!("print(fails(lambda: os.kill({}, 0)))", pids[2])) == "ESRCH\n");
     roots.kill().and_then(|()| roots.wait()).expect("killed");
+}
+
+/// Returns the port of a UDP server at home that answers with the reverse of each datagram.
+fn reversing_server() -> u16 {
+    let server = UdpSocket::bind("127.0.0.1:0").expect("bound");
+    let port = server.local_addr().expect("an address").port();
+    let mut bytes = [0; 64];
+    thread::spawn(move || loop {
+        let (length, client) = server.recv_from(&mut bytes).expect("received");
+        bytes[..length].reverse();
+        server.send_to(&bytes[..length], client).expect("sent");
+    });
+    port
+}
+
+#[test]
+#[ignore = "needs root"]
+fn datagrams_to_loopback_reach_home_and_no_stranger() {
+    let (view, port) = (Served::view(), reversing_server());
+    let network = File::open(format!("/proc/{}/ns/net", view.client.pid)).expect("opened");
+    let strangers = [port, 8125].map(|port| {
+        setns::within(network.as_fd(), || UdpSocket::bind(("0.0.0.0", port))).expect("bound")
+    });
+    let program = format!(
+        "import ctypes
+def udp(family=socket.AF_INET):
+    new = socket.socket(family, socket.SOCK_DGRAM); new.settimeout(8); return new
+home, plain, dual, connected = ('127.0.0.1', {port}), udp(), udp(socket.AF_INET6), udp()
+print(plain.sendto(b'one', home), plain.recv(9))
+print(dual.sendmsg([b't', b'wo'], [], 0, ('::ffff:127.0.0.1', {port})), dual.recv(9))
+connected.connect(home); print(connected.send(b'three'), connected.recv(9))
+name = ctypes.create_string_buffer(struct.pack('=H', socket.AF_INET) + struct.pack('!HI8x', {port}, 0x7f000001))
+data = ctypes.create_string_buffer(b'four')
+part = ctypes.create_string_buffer(struct.pack('PN', ctypes.addressof(data), 4))
+headers = ctypes.create_string_buffer(2 * struct.pack('PIPN32x', ctypes.addressof(name), 16, ctypes.addressof(part), 1))
+print(ctypes.CDLL(None).sendmmsg(plain.fileno(), headers, 2, 0), headers.raw[120], plain.recv(9), plain.recv(9))
+print(plain.sendto(b'lost', ('127.0.0.1', 8125)), fails(lambda: udp().connect(('127.0.0.1', 8125))))
+own = udp(); own.bind(('127.0.0.1', 8126)); plain.sendto(b'own', ('127.0.0.1', 8126))
+print(own.recvfrom(9) == (b'own', ('127.0.0.1', plain.getsockname()[1])))
+print(fails(lambda: plain.sendto(b'', ('192.0.2.1', 9))))"
+    );
+    assert_eq!(
+        view.python(&program),
+        "3 b'eno'\n3 b'owt'\n5 b'eerht'\n2 4 b'ruof' b'ruof'\n4 ECONNREFUSED\nTrue\nENETUNREACH\n"
+    );
+    for stranger in &strangers {
+        stranger.set_nonblocking(true).expect("set");
+        let error = stranger.recv(&mut [0; 9]).expect_err("no datagram");
+        assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+    }
+    // The relays end at both ends, now that their sockets are closed.
+    let table = |pid: u32| fs::read_to_string(format!("/proc/{pid}/net/udp")).expect("read");
+    until(|| table(view.client.pid).lines().count() == 1 + strangers.len());
+    until(|| {
+        table(view.server.pid)
+            .matches(&format!("0100007F:{port:04X} "))
+            .count()
+            == 1
+    });
+}
+
+/// Without the module, as here, `no_new_privs` stands for any domain.
+#[test]
+#[ignore = "needs root"]
+fn a_landlock_domain_holds_at_home() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let port = listener.local_addr().expect("an address").port();
+    let name = format!("pmig-confined-{}", std::process::id());
+    let hidden = SocketAddr::from_abstract_name(&name).expect("a name");
+    let _hidden = UnixListener::bind_addr(&hidden).expect("bound");
+    let mut other = Command::new("sleep")
+        .arg("60")
+        .uid(NOBODY)
+        .spawn()
+        .expect("started");
+    let view = Served::with(|setup| (setup.view, setup.pids) = (Some(""), vec![other.id()]));
+    let program = format!(
+        "import ctypes
+calls = [lambda: socket.socket().connect(('127.0.0.1', {port})), lambda: socket.socket(socket.AF_UNIX).connect('\\0{name}'), lambda: os.kill({}, 0)]
+print(*map(fails, calls))
+libc = ctypes.CDLL(None)
+assert libc.prctl(38, 1, 0, 0, 0) == libc.syscall(446, libc.syscall(444, struct.pack('3Q', 0, 2, 3), 24, 0), 0) == 0
+print(*map(fails, calls))",
+        other.id()
+    );
+    let output = view.python(&program);
+    other.kill().and_then(|()| other.wait()).expect("killed");
+    assert_eq!(output, "None None None\nEACCES EPERM EPERM\n");
 }

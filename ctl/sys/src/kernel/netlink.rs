@@ -258,6 +258,11 @@ impl NetlinkKernel {
         self.call_for_descriptor(request.u32(Attribute::Kind, pmig_wire::lease::KIND))
     }
 
+    /// Returns the records of the Landlock layers of a thread, and of their rules.
+    pub fn landlock_domain(&mut self, tid: u32) -> Result<Vec<u8>, KernelError> {
+        self.records(Request::new(Command::Survey).u32(Attribute::Tid, tid))
+    }
+
     /// Sends a command that has no reply.
     pub(super) fn execute(&mut self, request: Request) -> Result<(), KernelError> {
         let command = request.command;

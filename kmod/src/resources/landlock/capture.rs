@@ -74,6 +74,16 @@ pub(crate) fn capture(
     Ok(())
 }
 
+/// Captures the domain of one task.
+pub(crate) fn capture_task(records: &mut Records, task: Task) -> Result {
+    let mut domains = Domains {
+        records,
+        known: KVVec::new(),
+        rules: 0,
+    };
+    domains.tasks(&[task])
+}
+
 impl Domains<'_> {
     fn tasks(&mut self, tasks: &[Task]) -> Result {
         for task in tasks.iter().filter(|task| !task.is_kernel_thread()) {

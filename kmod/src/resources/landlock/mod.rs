@@ -8,5 +8,6 @@ mod capture;
 mod restore;
 
 pub(crate) use capture::capture;
+pub(crate) use capture::capture_task;
 pub(crate) use restore::restore_domain;
 pub(crate) use restore::restore_file;

@@ -5,11 +5,11 @@
 //! keeps its options and its place in an epoll instance.
 
 use crate::client::intercept::job;
+use crate::client::intercept::landlock::Access;
 use crate::client::intercept::Interceptor;
 use crate::protocol::Address;
 use crate::protocol::Outcome;
 use crate::protocol::SocketRequest;
-use crate::protocol::FIRST_ACCEPTED;
 use crate::sockets;
 use nix::errno::Errno;
 use nix::fcntl;
@@ -29,34 +29,18 @@ use pmig_sys::seccomp::Verdict;
 use std::fs;
 use std::fs::File;
 use std::io;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// This host's /etc/resolv.conf may name a resolver on loopback.
-const DNS_PORT: u16 = 53;
 /// glibc tries it before each lookup of a user or a host, and goes on to this host's NSS modules if it is missing.
 const NSCD: &[u8] = b"/var/run/nscd/socket";
 /// How long this host's loopback may take.
 const LOOPBACK_LIMIT: Duration = Duration::from_secs(30);
-
-/// Returns the loopback address that a `connect` to `address` reaches, if it does.
-pub(super) fn loopback(address: SocketAddr) -> Option<SocketAddr> {
-    let ip = match address.ip().to_canonical() {
-        ip if ip.is_loopback() => ip,
-        ip if !ip.is_unspecified() => return None,
-        ip if ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
-        _ => Ipv6Addr::LOCALHOST.into(),
-    };
-    Some(SocketAddr::new(ip, address.port()))
-}
 
 /// Opens the file at a task's path with `O_PATH`.
 fn resolve(tid: u32, path: &[u8]) -> io::Result<File> {
@@ -75,7 +59,7 @@ fn resolve(tid: u32, path: &[u8]) -> io::Result<File> {
             (
                 job::open_link(
                     tid,
-                    &format!("fd/{}", fd.parse::<u32>().map_err(|_| Errno::ENOENT)?),
+                    format!("fd/{}", fd.parse::<u32>().map_err(|_| Errno::ENOENT)?),
                 )?,
                 parts.next(),
             )
@@ -179,14 +163,17 @@ impl Interceptor {
             return Ok(Verdict::Continue);
         };
         let mut address = match &asked {
-            Address::Tcp(own) => match loopback(*own).filter(|own| own.port() != DNS_PORT) {
+            Address::Tcp(own) => match sockets::at_home(*own) {
                 Some(own) => Address::Tcp(own),
                 None => return Ok(Verdict::Continue),
             },
             Address::File(path) if path == NSCD => return Ok(Verdict::Failed(libc::ENOENT)),
             other => other.clone(),
         };
-        let (theirs, _) = job::copy((call.tid, fd as u32))?;
+        let (theirs, inode) = job::copy((call.tid, fd as u32))?;
+        if let (Address::Tcp(asked), true) = (&asked, sockets::is_udp(&theirs)) {
+            return self.connect_udp(call.tid, (&theirs.into(), inode), *asked);
+        }
         let option = |name| net::number_option(theirs.as_fd(), (libc::SOL_SOCKET, name));
         let kind = option(libc::SO_TYPE)?;
         let is_relayed = match asked {
@@ -210,7 +197,13 @@ impl Interceptor {
         if is_local || !listener.is_waiting(call) {
             return Ok(Verdict::Continue);
         }
-        let channel = self.connections.fetch_add(1, Ordering::Relaxed) % FIRST_ACCEPTED;
+        let access = match &address {
+            Address::Tcp(target) => Access::TcpPort(target.port()),
+            Address::Abstract(_) => Access::AbstractSocket,
+            Address::File(path) => Access::SocketFile(path),
+        };
+        self.ensure_allowed(call.tid, access)?;
+        let channel = self.new_channel();
         // With a full backlog that gives `EAGAIN`.
         let is_unix = !matches!(address, Address::Tcp(_));
         let is_nonblocking =

@@ -43,7 +43,7 @@ impl Interceptor {
     fn served_file(&self, call: &Notification, kinds: &[u32]) -> io::Result<Option<OwnedFd>> {
         let fd = call.arguments[0] as u32;
         let Some(link) =
-            job::inspecting(job::open_link(call.tid, &format!("fd/{fd}"))).unless_gone()?
+            job::inspecting(job::open_link(call.tid, format!("fd/{fd}"))).unless_gone()?
         else {
             return Ok(None);
         };

@@ -18,6 +18,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 /// A task and one of its file descriptors.
 pub(super) type Holder = (u32, u32);
@@ -36,18 +37,24 @@ pub(super) fn inspecting<T>(result: io::Result<T>) -> io::Result<T> {
     })
 }
 
-pub(super) fn open_link(task: u32, name: &str) -> io::Result<File> {
+pub(super) fn open_link(task: u32, name: impl AsRef<Path>) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).custom_flags(libc::O_PATH);
-    options.open(procfs::path::of(task, name))
+    options.open(Path::new(&procfs::path::task(task)).join(name))
+}
+
+pub(super) fn open_memory(tid: u32) -> io::Result<File> {
+    inspecting(
+        File::options()
+            .read(true)
+            .write(true)
+            .open(procfs::path::mem(tid)),
+    )
 }
 
 /// Returns `None` if the task does not have that memory.
 pub(super) fn read_memory(tid: u32, address: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
-    let (memory, mut bytes) = (
-        inspecting(File::open(procfs::path::mem(tid)))?,
-        vec![0; length],
-    );
+    let (memory, mut bytes) = (open_memory(tid)?, vec![0; length]);
     let read = memory.read_exact_at(&mut bytes, address);
     Ok(read.unless_unreadable()?.map(|()| bytes))
 }

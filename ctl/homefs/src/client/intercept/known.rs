@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The table of the listeners of the processes.
+//! The tables of the listeners of the processes, and of the routes of their datagrams.
 
 use crate::client::intercept::job::Holder;
 use crate::protocol::Address;
+use pmig_relay::spec::ChannelId;
 use std::collections::HashMap;
+use std::net::SocketAddr;
 
 #[derive(Debug)]
 pub(super) struct Known {
@@ -27,5 +29,37 @@ impl Known {
         let is_any = matches!((&self.address, address), (Address::Tcp(own), Address::Tcp(asked))
             if own.ip().is_unspecified() && own.port() == asked.port() && asked.is_ipv4() && own.is_ipv4());
         is_any || self.at_home.iter().flatten().any(|own| own == address)
+    }
+}
+
+/// Where the datagrams of a socket go that are meant for a loopback address.
+#[derive(Debug)]
+pub(super) struct Route {
+    /// Its inode number and its port, which a disconnect gives up.
+    pub(super) socket: (u64, u16),
+    pub(super) target: SocketAddr,
+    pub(super) via: Via,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Via {
+    /// The receiver is one of the processes or their client, or neither host has one.
+    ThisHost,
+    /// Only a stranger on this host has the port.
+    Nowhere,
+    /// The channel to the home node, and its socket on this host.
+    Relay {
+        channel: ChannelId,
+        inode: u64,
+        port: u16,
+    },
+}
+
+impl Route {
+    pub(super) fn relay_inode(&self) -> Option<u64> {
+        match self.via {
+            Via::Relay { inode, .. } => Some(inode),
+            _ => None,
+        }
     }
 }

@@ -4,7 +4,6 @@
 //! A socket is known by its inode number, and never kept open: the processes may close it at any time.
 
 use crate::client::callers;
-use crate::client::intercept::connect::loopback;
 use crate::client::intercept::job;
 use crate::client::intercept::job::Holder;
 use crate::client::intercept::known::Known;
@@ -61,7 +60,10 @@ fn loopbacks(socket: &OwnedFd, address: SocketAddr) -> io::Result<Vec<SocketAddr
         && address.ip().is_unspecified()
         && net::number_option(socket.as_fd(), (libc::SOL_IPV6, libc::IPV6_V6ONLY))? == 0;
     let second = is_dual.then(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), address.port()));
-    Ok(loopback(address).into_iter().chain(second).collect())
+    Ok(sockets::loopback(address)
+        .into_iter()
+        .chain(second)
+        .collect())
 }
 
 impl Interceptor {

@@ -9,9 +9,11 @@
 //! entering strict mode. `kill` reaches at most 2,000 processes and groups at home, the user's first.
 
 mod connect;
+mod datagrams;
 mod files;
 mod job;
 pub(crate) mod known;
+mod landlock;
 pub(super) mod listeners;
 mod overlays;
 
@@ -19,6 +21,8 @@ use crate::client::callers::Caller;
 use crate::client::callers::Subject;
 use crate::client::intercept::job::Job;
 use crate::client::intercept::known::Listeners;
+use crate::client::intercept::known::Route;
+use crate::client::intercept::landlock::Access;
 use crate::client::intercept::overlays::Overlays;
 use crate::client::state::Answered;
 use crate::client::state::Client;
@@ -27,6 +31,7 @@ use crate::protocol::Context;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::SocketRequest;
+use crate::protocol::FIRST_ACCEPTED;
 use nix::errno::Errno;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
@@ -60,6 +65,7 @@ pub(super) struct Interceptor {
     is_committed: AtomicBool,
     overlays: Overlays,
     listeners: Mutex<Listeners>,
+    routes: Mutex<Vec<Route>>,
     connections: AtomicU32,
 }
 
@@ -89,6 +95,7 @@ impl Interceptor {
             is_committed: AtomicBool::new(false),
             overlays: Overlays::new(),
             listeners: Mutex::default(),
+            routes: Mutex::default(),
             connections: AtomicU32::new(0),
         })
     }
@@ -102,6 +109,11 @@ impl Interceptor {
             let ((sender, calls), shared) = (mpsc::channel(), listener.clone());
             spawn(move || {
                 for call in calls {
+                    // These are frequent, and a thread would cost more than they do.
+                    if datagrams::is_local_send(&call) {
+                        drop(shared.answer(&call, Verdict::Continue));
+                        continue;
+                    }
                     let (own, listener) = (own.clone(), shared.clone());
                     // The answer fails only if the task has been killed.
                     spawn(move || drop(listener.answer(&call, own.judge(&listener, &call))));
@@ -134,6 +146,7 @@ impl Interceptor {
                 "the home node may not reach a listener",
                 own.check_listeners(),
             );
+            own.report("a relayed UDP socket may stay open", own.check_routes());
             thread::sleep(CHECK_INTERVAL);
         });
     }
@@ -185,6 +198,10 @@ impl Interceptor {
             .push(move |client| client.tell(client.side(), Request::Socket(request)));
     }
 
+    fn new_channel(&self) -> ChannelId {
+        self.connections.fetch_add(1, Ordering::Relaxed) % FIRST_ACCEPTED
+    }
+
     /// Relays a connection that the server has, or without a `socket` closes it. The IDs are those of its peer at home.
     fn take(&self, channel: ChannelId, socket: Option<(OwnedFd, [u32; 2])>) {
         self.client.push(move |client| {
@@ -224,6 +241,7 @@ impl Interceptor {
                 libc::SYS_flock => self.flock(listener, call),
                 _ if !is_committed => Ok(Verdict::Continue),
                 libc::SYS_connect => self.connect(listener, call),
+                libc::SYS_sendto | libc::SYS_sendmsg | libc::SYS_sendmmsg => self.send(call),
                 libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
                 libc::SYS_syncfs => self.syncfs(call),
                 libc::SYS_sync => self.sync(call),
@@ -248,6 +266,7 @@ impl Interceptor {
         if self.job.is_local_signal(call.tid, pid)? {
             return Ok(Verdict::Continue);
         }
+        self.ensure_allowed(call.tid, Access::Signal)?;
         let user = job::user_of(call.tid)?;
         Ok(
             match self.call(call.tid, SocketRequest::Kill { pid, signal, user })? {

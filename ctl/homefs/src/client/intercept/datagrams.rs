@@ -1,0 +1,311 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Takes a task's UDP datagrams for a loopback address to the home node, unless the receiver is one of the processes.
+//!
+//! Each pair of a socket and a port at home gets a relayed socket on this host. The task's socket is connected to that one,
+//! or its datagrams are sent there in its name. So the answers come from another port than was asked for.
+
+use crate::client::intercept::job;
+use crate::client::intercept::known::Route;
+use crate::client::intercept::known::Via;
+use crate::client::intercept::landlock::Access;
+use crate::client::intercept::Interceptor;
+use crate::protocol::Address;
+use crate::protocol::Outcome;
+use crate::protocol::SocketRequest;
+use crate::sockets;
+use nix::errno::Errno;
+use nix::sys::socket;
+use nix::sys::socket::MsgFlags;
+use nix::sys::socket::SockaddrStorage;
+use pmig_sys::file;
+use pmig_sys::net;
+use pmig_sys::seccomp::Notification;
+use pmig_sys::seccomp::Verdict;
+use pmig_sys::sync::lock;
+use std::fs::File;
+use std::io;
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
+use std::net::SocketAddr;
+use std::net::UdpSocket;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+
+/// The default start of `net.ipv4.ip_local_port_range`.
+const FIRST_EPHEMERAL: u16 = 32768;
+/// The size of `struct mmsghdr`, which begins with a `struct msghdr`, and the offset of its `msg_len`.
+const HEADER: u64 = 64;
+const LENGTH_AT: u64 = 56;
+/// `UIO_MAXIOV`, which bounds messages and their parts.
+const MAX_PARTS: u64 = 1024;
+
+/// A datagram in a task's memory.
+struct Message {
+    to: Option<SocketAddr>,
+    /// The address and the number of its `struct iovec`s, or `None` for `sendto`.
+    vector: Option<(u64, u64)>,
+    has_control: bool,
+}
+
+fn read(memory: &File, address: u64, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    let result = memory.read_exact_at(&mut bytes, address);
+    result.map(|()| bytes).map_err(|_| Errno::EFAULT.into())
+}
+
+fn read_words(memory: &File, address: u64, count: u64) -> io::Result<Vec<u64>> {
+    let bytes = read(memory, address, 8 * count)?;
+    Ok(Vec::from_iter(
+        bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes),
+    ))
+}
+
+/// Returns the messages of a `sendto`, `sendmsg` or `sendmmsg`.
+fn messages(memory: &File, call: &Notification) -> io::Result<Vec<Message>> {
+    let to = |address, length: u64| {
+        let length = u64::from(length as u32).min(size_of::<libc::sockaddr_in6>() as u64);
+        match sockets::parse(&read(memory, address, length).ok()?)? {
+            Address::Tcp(to) => Some(to),
+            _ => None,
+        }
+    };
+    let [_, first, count, _, name, name_length] = call.arguments;
+    let count = match call.call {
+        libc::SYS_sendto => {
+            return Ok(vec![Message {
+                to: to(name, name_length),
+                vector: None,
+                has_control: false,
+            }])
+        }
+        libc::SYS_sendmsg => 1,
+        _ => u64::from(count as u32).min(MAX_PARTS),
+    };
+    let message = |index| {
+        let header = read_words(memory, first.wrapping_add(index * HEADER), 6)?;
+        Ok(Message {
+            to: to(header[0], header[1]),
+            vector: Some((header[2], header[3])),
+            has_control: header[5] != 0,
+        })
+    };
+    (0..count).map(message).collect()
+}
+
+/// Returns whether a call sends messages, and names no address of the home node.
+pub(super) fn is_local_send(call: &Notification) -> bool {
+    let is_local = |message: &Message| message.to.and_then(sockets::at_home).is_none();
+    [libc::SYS_sendto, libc::SYS_sendmsg, libc::SYS_sendmmsg].contains(&call.call)
+        && job::open_memory(call.tid)
+            .and_then(|memory| messages(&memory, call))
+            .is_ok_and(|all| all.iter().all(is_local))
+}
+
+impl Message {
+    fn payload(&self, memory: &File, call: &Notification) -> io::Result<Vec<u8>> {
+        let parts = match self.vector {
+            _ if self.has_control => return Err(Errno::EINVAL.into()),
+            Some((_, count)) if count > MAX_PARTS => return Err(Errno::EMSGSIZE.into()),
+            Some((address, count)) => read_words(memory, address, 2 * count)?,
+            None => call.arguments[1..3].to_vec(),
+        };
+        let mut payload = Vec::new();
+        for [address, length] in parts.as_chunks().0 {
+            if length.saturating_add(payload.len() as u64) > u16::MAX.into() {
+                return Err(Errno::EMSGSIZE.into());
+            }
+            payload.extend(read(memory, *address, *length)?);
+        }
+        Ok(payload)
+    }
+}
+
+/// Returns a socket at the address of `target` that exchanges datagrams only with `sender`.
+fn relay_socket(sender: &UdpSocket, target: SocketAddr) -> io::Result<UdpSocket> {
+    // The kernel would bind it at its first datagram.
+    if sender.local_addr()?.port() == 0 {
+        net::bind(sender.as_fd(), &net::name(sender.as_fd(), false)?)?;
+    }
+    let bound = sender.local_addr()?;
+    let source: IpAddr = match bound.ip().to_canonical() {
+        ip if !ip.is_unspecified() => ip,
+        _ if target.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
+        _ => Ipv6Addr::LOCALHOST.into(),
+    };
+    let relay = UdpSocket::bind((target.ip(), 0))?;
+    relay.connect((source, bound.port())).map(|()| relay)
+}
+
+impl Interceptor {
+    /// Decides where the datagrams of `sender` to `target` go, and relays them if that is the home node.
+    fn find_route(&self, tid: u32, sender: &UdpSocket, target: SocketAddr) -> io::Result<Via> {
+        let mut receivers = sockets::udp_sockets()?;
+        receivers.retain(|_, port| *port == target.port());
+        if !receivers.is_empty() {
+            let mut own = Vec::from_iter(self.job.sockets()?.into_iter().map(|(inode, _)| inode));
+            own.extend(lock(&self.routes).iter().filter_map(Route::relay_inode));
+            if own.iter().any(|inode| receivers.contains_key(inode)) {
+                return Ok(Via::ThisHost);
+            }
+        }
+        let (channel, user) = (self.new_channel(), job::user_of(tid)?);
+        let request = SocketRequest::Connect {
+            channel,
+            kind: libc::SOCK_DGRAM,
+            address: Address::Tcp(target),
+            user,
+        };
+        let peer_ids = match self.call(tid, request) {
+            Ok(Some(Outcome::Connected(ids))) => ids,
+            Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return Err(error),
+            // Home has no receiver, or is severed.
+            _ => {
+                let is_server = (1..FIRST_EPHEMERAL).contains(&sender.local_addr()?.port());
+                let is_answer = is_server && target.port() >= FIRST_EPHEMERAL;
+                return Ok(match receivers.is_empty() || is_answer {
+                    true => Via::ThisHost,
+                    false => Via::Nowhere,
+                });
+            }
+        };
+        let describe = |relay: UdpSocket| {
+            let via = Via::Relay {
+                channel,
+                inode: file::status_of_cached(relay.as_fd())?.inode,
+                port: relay.local_addr()?.port(),
+            };
+            Ok((via, relay))
+        };
+        let found = relay_socket(sender, target).and_then(describe);
+        let (via, relay) = found.inspect_err(|_| self.take(channel, None))?;
+        self.take(channel, Some((relay.into(), peer_ids)));
+        Ok(via)
+    }
+
+    /// Returns the address that stands for `asked` on this host, or `None` if nobody is to get the datagrams.
+    fn route(
+        &self,
+        tid: u32,
+        (sender, inode): (&UdpSocket, u64),
+        asked: SocketAddr,
+    ) -> io::Result<Option<SocketAddr>> {
+        let is_peer = || sender.peer_addr().ok() == Some(asked);
+        let target = sockets::at_home(asked).filter(|target| target.port() != 0 && !is_peer());
+        let Some(target) = target else {
+            return Ok(Some(asked));
+        };
+        let socket = (inode, sender.local_addr()?.port());
+        let is_meant = |route: &&Route| (route.socket, route.target) == (socket, target);
+        let known = lock(&self.routes)
+            .iter()
+            .find(is_meant)
+            .map(|route| route.via);
+        let via = match known {
+            Some(via) => via,
+            None if !job::shares_network(tid)? => Via::ThisHost,
+            None => {
+                let via = self.find_route(tid, sender, target)?;
+                let socket = (inode, sender.local_addr()?.port());
+                lock(&self.routes).push(Route {
+                    socket,
+                    target,
+                    via,
+                });
+                via
+            }
+        };
+        Ok(match via {
+            Via::ThisHost => Some(asked),
+            Via::Nowhere => None,
+            Via::Relay { port, .. } => Some(SocketAddr::new(asked.ip(), port)),
+        })
+    }
+
+    pub(super) fn connect_udp(
+        &self,
+        tid: u32,
+        sender: (&UdpSocket, u64),
+        asked: SocketAddr,
+    ) -> io::Result<Verdict> {
+        let to = self.route(tid, sender, asked)?;
+        if to == Some(asked) {
+            return Ok(Verdict::Continue);
+        }
+        self.ensure_allowed(tid, Access::UdpPort(asked.port()))?;
+        // At home its first datagram would have brought this error.
+        let to = to.ok_or(Errno::ECONNREFUSED)?;
+        sender.0.connect(to).map(|()| Verdict::Done)
+    }
+
+    pub(super) fn send(&self, call: &Notification) -> io::Result<Verdict> {
+        let (socket, inode) = job::copy((call.tid, call.arguments[0] as u32))?;
+        if !sockets::is_udp(&socket) {
+            return Ok(Verdict::Continue);
+        }
+        let (sender, memory) = (UdpSocket::from(socket), job::open_memory(call.tid)?);
+        let (messages, mut routes) = (messages(&memory, call)?, Vec::new());
+        for message in &messages {
+            let route = |asked| self.route(call.tid, (&sender, inode), asked);
+            routes.push(message.to.map(route).transpose()?);
+        }
+        let mut all = messages.iter().zip(routes);
+        if all
+            .clone()
+            .all(|(message, route)| route == message.to.map(Some))
+        {
+            return Ok(Verdict::Continue);
+        }
+        let flags = call.arguments[if call.call == libc::SYS_sendmsg { 2 } else { 3 }];
+        let flags =
+            MsgFlags::from_bits_retain(flags as i32 & libc::MSG_MORE) | MsgFlags::MSG_DONTWAIT;
+        let mut sent = 0;
+        let send = |(message, route): (&Message, Option<Option<SocketAddr>>)| {
+            if let Some(asked) = message.to {
+                self.ensure_allowed(call.tid, Access::UdpPort(asked.port()))?;
+            }
+            let (fd, payload) = (sender.as_raw_fd(), message.payload(&memory, call)?);
+            let length = match route {
+                Some(Some(to)) => socket::sendto(fd, &payload, &SockaddrStorage::from(to), flags)?,
+                Some(None) => payload.len(),
+                None => socket::send(fd, &payload, flags)?,
+            };
+            if call.call != libc::SYS_sendmmsg {
+                sent = length as u64;
+                return Ok(());
+            }
+            let length_at = call.arguments[1].wrapping_add(sent * HEADER + LENGTH_AT);
+            sent += 1;
+            memory.write_all_at(&(length as u32).to_ne_bytes(), length_at)
+        };
+        match all.try_for_each(send) {
+            Err(error) if sent == 0 => Err(error),
+            _ => Ok(Verdict::Value(sent)),
+        }
+    }
+
+    /// Ends the relays of closed or disconnected sockets, and forgets the other routes: a receiver may have come or gone.
+    pub(super) fn check_routes(&self) -> io::Result<()> {
+        let mut routes = lock(&self.routes);
+        routes.retain(|route| route.relay_inode().is_some());
+        if routes.is_empty() {
+            return Ok(());
+        }
+        // One reading can skip a socket while others are closed.
+        let mut open = sockets::udp_sockets()?;
+        open.extend(sockets::udp_sockets()?);
+        routes.retain(|route| match route.via {
+            Via::Relay { channel, inode, .. }
+                if !open.contains_key(&inode)
+                    || open.get(&route.socket.0) != Some(&route.socket.1) =>
+            {
+                self.client
+                    .push(move |client| client.channels.close(channel, &mut client.stream));
+                false
+            }
+            _ => true,
+        });
+        Ok(())
+    }
+}
