@@ -18,7 +18,7 @@ pub(crate) const MAX_BODY: usize = 8 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A keepalive between agents. With the sequence number 1 it offers direct links.
+    /// A keepalive between agents.
     Ping = 1,
     /// All messages before the sequence number have arrived.
     Ack = 2,
