@@ -41,9 +41,16 @@ pub struct ModuleInfo {
 
 impl ModuleInfo {
     /// Returns whether pmigctl can use the module. That of the previous release stays loaded during an upgrade while it has a
-    /// session, so its version does not count.
+    /// session, so it must do. Earlier ones have the same ABI version, which checkpoints store, but lack requests and records.
     pub fn is_usable(&self) -> bool {
-        self.abi == pmig_wire::ABI_VERSION
+        const OLDEST: [u32; 2] = [0, 17];
+        let numbers = self
+            .version
+            .split('.')
+            .map_while(|part| part.parse::<u32>().ok());
+        // Kbuild names no version when it is run by hand.
+        let is_recent = self.version == "unknown" || numbers.take(2).ge(OLDEST);
+        self.abi == pmig_wire::ABI_VERSION && is_recent
     }
 
     /// Returns whether the module has probed the restart block of `kind`.
@@ -221,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_abi_decides_whether_a_module_is_used() {
+    fn only_modules_since_the_previous_release_are_used() {
         let is_usable = |version: &str, abi| {
             let (version, release) = (version.to_owned(), String::new());
             ModuleInfo {
@@ -232,9 +239,18 @@ mod tests {
             }
             .is_usable()
         };
-        for version in ["0.17.0+900.g0123abcd", "unknown"] {
+        for version in [
+            "0.17.0",
+            "0.17.0+900.g0123abcd",
+            env!("CARGO_PKG_VERSION"),
+            "1.0.0",
+            "unknown",
+        ] {
             assert!(is_usable(version, pmig_wire::ABI_VERSION), "{version}");
             assert!(!is_usable(version, pmig_wire::ABI_VERSION + 1), "{version}");
+        }
+        for version in ["0.16.0+900.g0123abcd", "0.4.0", ""] {
+            assert!(!is_usable(version, pmig_wire::ABI_VERSION), "{version}");
         }
     }
 }
