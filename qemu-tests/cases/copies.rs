@@ -125,8 +125,9 @@ pub(crate) fn copy(
     Ok(text)
 }
 
-/// Matches temporary files, but not the markers that stay beside the checkpoints of earlier cases.
-const TEMPORARY: &str = "-name '.pmig-*' ! -name '.pmig-claim-*' ! -name .pmig-job";
+/// Matches temporary files, but not what is set aside, nor the markers that stay beside the checkpoints of earlier cases.
+const TEMPORARY: &str =
+    "-name '.pmig-*' ! -name '.pmig-claim-*' ! -name .pmig-job ! -name .pmig-set-aside";
 
 /// Temporary files and notes of copies.
 pub(crate) fn leftovers(guest: &Guest) -> Result<String> {
@@ -303,6 +304,14 @@ fn newer(cluster: &Cluster) -> Result<()> {
     workload.wait_for_beat(node1)?;
     let report = copy(cluster, &agents, &workload, (0, 1), "--copy-files=replace")?;
     is_named(&report, "file-replaced")?;
+    let (_, listed) = json(node2, &agents, "set-aside --json")?;
+    let mut paths = listed.split('"').filter(|word| word.contains("set-aside/"));
+    let has_theirs = |path| {
+        node2
+            .run_ok(&format!("grep -qx theirs {path}{PLACE}/still"))
+            .is_ok()
+    };
+    ensure!(paths.any(has_theirs), "it is not set aside: {listed}");
     workload.finish(node2)?;
     clear(cluster)
 }

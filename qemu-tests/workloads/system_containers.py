@@ -318,6 +318,9 @@ def incus_private_bridge():
     look = "incus list --format csv --columns 46; incus exec box -- sh -c 'ip route; ip nexthop'; incus config show box | grep description"
     before = run(0, look)
     ipv6 = re.findall(r"fd42:8:[0-9a-f:]+", before)[0]
+    run(1, "nft 'table inet site { chain input { type filter hook input priority 0; iifname incusbr0 tcp dport 25 drop; }; }'")
+    assert "firewall-differs" in run(0, f"! {TOOL} migrate --dry-run container:box node2 2>&1")
+    run(1, """nft 'add rule inet site input iifname "pmigbr*" tcp dport 25 drop'""")
     for host in (1, 0):
         move(1 - host)
         assert (after := run(host, look)) == before and "description: mine" in after, (before, after)
@@ -326,6 +329,7 @@ def incus_private_bridge():
     until(0, Incus.is_settled)
     assert run(0, "incus config device list box") == ""
     until(1, "! ip link show pmigbr0")
+    run(1, "nft delete table inet site")
     run(0, Incus.remove)
 
 

@@ -25,7 +25,8 @@ pub(crate) const DRAIN_LISTING_LIMIT: Duration = Duration::from_secs(120);
 /// How long they run between the freezes of that wait.
 const LISTING_PAUSE: Duration = Duration::from_millis(500);
 /// The obstacles that short-lived files cause, or a signal handler or a busy share, and those that an offer with digests may settle.
-const TRANSIENT_OBSTACLES: [&str; 10] = [
+const TRANSIENT_OBSTACLES: [&str; 11] = [
+    destination::FILE_KEPT.code,
     destination::FILE_UNVERIFIED.code,
     destination::SQLITE_INODE.code,
     destination::DIRECTORY_ORDER.code,

@@ -262,7 +262,7 @@ impl Parked for HostParked {
         if self.postcopy_receiver.is_none() {
             runs(thawed_at);
         }
-        placement::confirm(&self.undo_log);
+        placement::confirm(&mut self.undo_log);
         // It holds the gate at which `exec` and the health checks of a container wait.
         self.spent = None;
         // The processes run, so a failure is only reported.

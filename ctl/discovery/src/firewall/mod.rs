@@ -4,6 +4,7 @@
 //! Hosts are compared by their verdicts, and not by their rules: those for other ports, their order, and the names of interfaces
 //! do not count.
 
+mod bridges;
 mod ipsets;
 mod iptables;
 mod kernel;
@@ -29,6 +30,7 @@ use pmig_host::addresses;
 use pmig_host::surroundings::Filter;
 use pmig_host::surroundings::FilteredPort;
 use pmig_host::surroundings::Flow;
+use pmig_host::workload::Network;
 use pmig_host::workload::Subnet;
 use std::collections::BTreeSet;
 use std::io;
@@ -77,6 +79,27 @@ impl Firewall {
             ruleset: kernel::ruleset()?,
             entrances,
         })
+    }
+
+    /// Describes a rule that would miss the bridge that an Incus container of `network` gets here.
+    pub(crate) fn missing_rule(&self, network: &Network) -> io::Result<Option<String>> {
+        let (assigned, mut interfaces) = (addresses::all()?, bridges::Interfaces::new());
+        for link in &if_nameindex()? {
+            let of_link = assigned
+                .iter()
+                .filter(|assigned| assigned.interface == link.index());
+            let subnets = of_link.map(|assigned| Subnet {
+                address: assigned.address,
+                prefix: assigned.prefix,
+            });
+            // All bridges have the same link-local subnet.
+            let subnets = subnets.filter(|subnet| !matches!(subnet.address, IpAddr::V6(address) if address.is_unicast_link_local()));
+            interfaces.insert(
+                link.name().to_string_lossy().into_owned(),
+                subnets.collect(),
+            );
+        }
+        Ok(bridges::missing_rule(&self.ruleset, &interfaces, network))
     }
 
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {

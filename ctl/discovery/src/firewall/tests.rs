@@ -404,3 +404,50 @@ fn outgoing_packets_are_compared() {
         first(&proxied, &open).is_some_and(|(_, text)| text.contains("NAT to :3128 if port 80"))
     );
 }
+
+#[test]
+fn the_rules_for_the_bridge_of_incus_must_cover_the_one_in_its_place() {
+    let subnets = |text| Vec::from_iter(Subnet::parse(text));
+    let interfaces = [("incusbr0".to_owned(), subnets("10.9.0.1/24"))].into();
+    let missing = |name: &str, gateway, rules: &[&str]| {
+        let network = Network {
+            name: name.into(),
+            subnets: subnets(gateway),
+            ..Network::default()
+        };
+        bridges::missing_rule(
+            &with_input("10.0.0.1", rules).ruleset,
+            &interfaces,
+            &network,
+        )
+    };
+    let (accept, drop) = ("-i incusbr0 -j ACCEPT", "-s 10.9.0.0/24 -p tcp -j DROP");
+    for (rules, is_missing) in [
+        (&["-i ens3 -j DROP", "-s 10.0.0.0/8 -j DROP"][..], false),
+        (&[accept], true),
+        (&[accept, "-i pmigbr+ -j DROP"], true),
+        (&[accept, "-i pmigbr+ -j ACCEPT"], false),
+        (&[drop], true),
+        (&[drop, "-s 10.8.0.0/24 -p tcp -j DROP"], false),
+        (
+            &[
+                r#"-i incusbr0 -m comment --comment "generated for Incus network incusbr0" -j ACCEPT"#,
+            ],
+            false,
+        ),
+    ] {
+        for name in ["incusbr0", "pmigbr0"] {
+            assert_eq!(
+                missing(name, "10.8.0.1/24", rules).is_some(),
+                is_missing,
+                "{rules:?}"
+            );
+        }
+        assert_eq!(missing("pmigbr0", "10.9.0.1/24", rules), None);
+    }
+    let text = missing("incusbr0", "10.8.0.1/24", &[accept]).expect("a rule");
+    assert!(
+        text.starts_with("pmigbr0 with 10.8.0.1/24 (on the destination, chain INPUT"),
+        "{text}"
+    );
+}

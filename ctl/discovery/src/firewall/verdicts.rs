@@ -71,6 +71,18 @@ pub(super) fn is_container_interface(name: &str) -> bool {
     prefixes.any(|prefix| name.starts_with(prefix)) || name.strip_prefix("br-").is_some_and(is_id)
 }
 
+/// Returns whether one of the `values` of a condition matches `interface`.
+pub(super) fn names_interface(values: &[String], interface: &str) -> bool {
+    values.iter().any(|name| match name.strip_suffix('*') {
+        Some(prefix) => interface.starts_with(prefix),
+        None => name == interface,
+    })
+}
+
+pub(super) fn is_generated_table(table: &Table) -> bool {
+    GENERATED_TABLES.contains(&&*table.name)
+}
+
 pub(super) fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
@@ -129,12 +141,7 @@ impl Packet<'_> {
             let ranges = self.ranges(values)?;
             Some(ranges.iter().any(|range| range.contains(&wanted)))
         };
-        let is_its_interface = || {
-            values.iter().any(|name| match name.strip_suffix('*') {
-                Some(prefix) => self.interface.starts_with(prefix),
-                None => name == self.interface,
-            })
-        };
+        let is_its_interface = || names_interface(values, self.interface);
         let port = |port: u16| contains(Some(port).filter(|port| *port != UNKNOWN_PORT)?.into());
         let (is_translated, is_incoming) = (self.target.is_some(), self.flow == Flow::Incoming);
         let is_met = match &condition.field {
@@ -345,7 +352,7 @@ pub(super) fn passes(chains: &Chains, name: &str, packet: Packet<'_>) -> bool {
 
 /// Returns whether the administrator has written `table`, for packets such as this.
 pub(super) fn applies(table: &Table, packet: &Packet<'_>) -> bool {
-    table.sees(packet.local.is_ipv6()) && !GENERATED_TABLES.contains(&&*table.name)
+    table.sees(packet.local.is_ipv6()) && !is_generated_table(table)
 }
 
 /// Returns what the base chains on the way of `packet` do with it, from the hook `first` on.

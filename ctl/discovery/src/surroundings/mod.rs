@@ -279,6 +279,14 @@ pub fn compare(
         if !comparison.source.ports.is_empty() || !comparison.source.outgoing.is_empty() {
             found.extend(comparison.firewall(&Firewall::load()?, moving));
         }
+        for network in workload
+            .networks
+            .iter()
+            .filter(|_| workload.name.starts_with("container:incus/"))
+        {
+            let missing = Firewall::load()?.missing_rule(network)?;
+            found.extend(missing.map(|object| Found::new(&FIREWALL_DIFFERS, object)));
+        }
         found.extend(peers::compare(host, comparison, inhabitants)?);
         found.extend(neighbours::compare(host, comparison, inhabitants)?);
         found.extend(jobs::compare(host, comparison, &scheduled_jobs(host)?)?);

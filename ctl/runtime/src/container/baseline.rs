@@ -74,7 +74,8 @@ impl Baseline {
         let Some(&(inode, kind)) = self.sent.get(path) else {
             return Change::Updated;
         };
-        let is_written = status.mtime() >= self.start;
+        // The destination's copy has an mtime of at most `start`, so only a later one tells the two apart.
+        let is_written = (status.mtime(), status.mtime_nsec()) > (self.start, 0);
         match status.mode() & libc::S_IFMT {
             now if now != kind => Change::Replaced,
             _ if inode == status.ino() && !is_written && status.ctime() < self.start => {
@@ -251,6 +252,20 @@ fn unescape(mut line: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
     use std::os::unix::ffi::OsStrExt;
+
+    #[test]
+    fn a_changed_file_with_the_clamped_mtime_is_replaced() -> io::Result<()> {
+        let file = tempfile::tempfile()?;
+        file.set_modified(std::time::UNIX_EPOCH)?;
+        let status = file.metadata()?;
+        let baseline = Baseline {
+            start: 0,
+            sent: [(b"/file".to_vec(), (status.ino(), libc::S_IFREG))].into(),
+            xattrs: Xattrs::new(),
+        };
+        assert_eq!(baseline.change(b"/file", &status), Change::Replaced);
+        Ok(())
+    }
 
     #[test]
     fn a_removed_attribute_of_a_directory_fails_the_copy() -> io::Result<()> {

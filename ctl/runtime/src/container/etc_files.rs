@@ -5,15 +5,24 @@
 use crate::container::failures;
 use crate::container::json;
 use crate::container::json::text;
+use nix::fcntl::openat2;
+use nix::fcntl::OFlag;
+use nix::fcntl::OpenHow;
+use nix::fcntl::ResolveFlag;
 use pmig_core::obstacle::data::HOSTS_EDITED;
+use pmig_host::addresses;
 use pmig_host::found::Found;
 use pmig_proto::printable;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::io::Read;
+use std::net::IpAddr;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The key of each in `inspect`, and its name in `/etc`.
@@ -22,6 +31,21 @@ const FILES: [(&str, &str); 3] = [
     ("/HostnamePath", "hostname"),
     ("/ResolvConfPath", "resolv.conf"),
 ];
+/// Where the engines find the host's resolver, and their own settings for it.
+const RESOLVER_FILES: [&str; 3] = [
+    "/etc/resolv.conf",
+    "/run/systemd/resolve/resolv.conf",
+    "/run/NetworkManager/no-stub-resolv.conf",
+];
+const ENGINE_FILES: [&str; 2] = ["/etc/docker/daemon.json", "/etc/containers/containers.conf"];
+/// What Docker, podman, pasta and slirp4netns add by themselves.
+#[rustfmt::skip]
+const ENGINE_SETTINGS: [&str; 8] = [
+    "127.0.0.11", "ndots:0", ".", "dns.podman", "169.254.0.1", "169.254.1.1", "10.0.2.3", "fd00::3",
+];
+/// What they take if the host has only name servers on loopback.
+#[rustfmt::skip]
+const FALLBACK_SERVERS: [&str; 4] = ["8.8.8.8", "8.8.4.4", "2001:4860:4860::8888", "2001:4860:4860::8844"];
 /// The container chooses their size, and may make them sparse.
 const MAX_BYTES: u64 = 16 << 20;
 /// Takes the layer, and then each path and name. With `--backup`, cp follows no symlink of the container.
@@ -38,23 +62,107 @@ fn host_names(hosts: &str) -> impl Iterator<Item = Vec<&str>> {
     entries.map(|entry| entry.split_whitespace().skip(1).collect())
 }
 
-/// Returns the risk if the `/etc/hosts` of root's `container` has an entry that its engine does not generate. An engine may copy
-/// the entries of the host, and those of a pod name all its containers.
-pub(crate) fn edited_hosts(container: &Value) -> io::Result<Option<Found>> {
-    let mut binds = json::mounts(container, "bind");
-    if binds.any(|mount| mount["Destination"] == "/etc/hosts")
-        || !text(container, "/Pod").is_empty()
-    {
-        return Ok(None);
-    }
-    let read = |path: &str| {
-        let mut bytes = Vec::new();
-        if let Some(file) = File::open(path).unless_gone()? {
-            file.take(MAX_BYTES).read_to_end(&mut bytes)?;
+/// Returns the risks for what the generated files of `container`, whose root directory is `root`, would lose.
+pub(crate) fn edits(container: &Value, root: &Path) -> io::Result<Vec<Found>> {
+    let read = |key: &str, path: &str| {
+        let mut binds = json::mounts(container, "bind");
+        match text(container, key).is_empty() || binds.any(|mount| mount["Destination"] == path) {
+            true => Ok(String::new()),
+            false => read_within(root, path)
+                .unless_gone()
+                .map(Option::unwrap_or_default),
         }
-        io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let (of_host, hosts) = (read("/etc/hosts")?, read(text(container, "/HostsPath"))?);
+    let (is_alone, mut edits) = (text(container, "/Pod").is_empty(), Vec::new());
+    // The entries of a pod name all its containers.
+    if is_alone {
+        let name = added_host(container, &read("/HostsPath", "/etc/hosts")?)?;
+        edits.extend(name.map(|name| format!("{name} in /etc/hosts")));
+    }
+    if is_alone || json::is_set(container, "/IsInfra") {
+        let setting =
+            added_resolver_setting(container, &read("/ResolvConfPath", "/etc/resolv.conf")?)?;
+        edits.extend(setting.map(|setting| format!("{setting} in /etc/resolv.conf")));
+    }
+    Ok(Vec::from_iter(
+        edits
+            .iter()
+            .map(|edit| Found::new(&HOSTS_EDITED, printable(edit))),
+    ))
+}
+
+/// Reads a container's file. Its user may have mounted anything there, so that must be a regular file that all can read.
+fn read_within(root: &Path, path: &str) -> io::Result<String> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+    let handle = File::from(openat2(File::open(root)?, path, how)?);
+    let (status, mut bytes) = (handle.metadata()?, Vec::new());
+    if status.is_file() && status.mode() & libc::S_IROTH != 0 {
+        let file = File::open(procfs::path::own_fd(handle.as_raw_fd()))?;
+        file.take(MAX_BYTES).read_to_end(&mut bytes)?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Reads a file of the host. One that is missing or closed to the caller is empty.
+fn read_of_host(path: &str) -> io::Result<String> {
+    let bytes = fs::read(path).unless_unreadable()?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the keyword and each value of the lines of a resolv.conf(5) file.
+fn resolver_settings(file: &str) -> impl Iterator<Item = (&str, &str)> {
+    file.lines().flat_map(|line| {
+        let mut words = line
+            .split(['#', ';'])
+            .next()
+            .unwrap_or_default()
+            .split_whitespace();
+        let keyword = words.next().unwrap_or_default();
+        words.map(move |value| (keyword, value))
+    })
+}
+
+/// Returns a setting in `file` that the engine has neither from the host, nor from its configuration or that of `container`.
+fn added_resolver_setting(container: &Value, file: &str) -> io::Result<Option<String>> {
+    let of_host = RESOLVER_FILES.map(read_of_host).into_iter();
+    let of_host = of_host.collect::<io::Result<Vec<_>>>()?.join("\n");
+    let mut generated = Vec::from_iter(resolver_settings(&of_host).map(|(_, value)| value));
+    let is_usable = |server: &&str| {
+        server
+            .parse()
+            .is_ok_and(|server: IpAddr| server.is_ipv4() && !server.is_loopback())
+    };
+    if !generated.iter().any(is_usable) {
+        generated.extend(FALLBACK_SERVERS);
+    }
+    generated.extend(ENGINE_SETTINGS);
+    // JSON and TOML have each value in quotes.
+    let keys = ["Dns", "DnsOptions", "DnsSearch"].map(|key| &container["HostConfig"][key]);
+    let mut configured = format!(
+        "{} {}",
+        serde_json::json!(keys),
+        container["NetworkSettings"]
+    );
+    for path in ENGINE_FILES {
+        configured += &read_of_host(path)?;
+    }
+    generated.extend(configured.split(['"', '\'']));
+    // podman's name server listens on the bridge.
+    let of_bridges = Vec::from_iter(
+        addresses::all()?
+            .iter()
+            .map(|assigned| assigned.address.to_string()),
+    );
+    generated.extend(of_bridges.iter().map(String::as_str));
+    let added = resolver_settings(file).find(|(_, value)| !generated.contains(value));
+    Ok(added.map(|(keyword, value)| format!("{keyword} {value}")))
+}
+
+/// Returns a name in `hosts` that the engine of `container` does not generate. It may copy the entries of the host.
+fn added_host(container: &Value, hosts: &str) -> io::Result<Option<String>> {
+    let of_host = read_of_host("/etc/hosts")?;
     let mut generated = Vec::from_iter(host_names(&of_host).flatten());
     let added = json::list(container, "/HostConfig/ExtraHosts").iter();
     generated.extend(added.flat_map(|entry| text(entry, "").split([':', '=', ';'])));
@@ -67,9 +175,9 @@ pub(crate) fn edited_hosts(container: &Value) -> io::Result<Option<Found>> {
     // The line of its own address also has its ID and its domain.
     let own_names = ["/Name", "/Config/Hostname"].map(|key| text(container, key));
     let lines =
-        host_names(&hosts).filter(|names| !names.iter().any(|name| own_names.contains(name)));
+        host_names(hosts).filter(|names| !names.iter().any(|name| own_names.contains(name)));
     let name = lines.flatten().find(|name| !is_generated(name));
-    Ok(name.map(|name| Found::new(&HOSTS_EDITED, printable(name))))
+    Ok(name.map(str::to_owned))
 }
 
 /// Returns the command that does the work of [`keep`] in the user namespace of a rootless engine.
@@ -119,11 +227,22 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
+    /// Returns the objects of the risks of `container`, which has the `contents` as `/etc/NAME`.
+    fn edits_of(container: &Value, name: &str, contents: &str) -> io::Result<Vec<String>> {
+        let root = tempfile::tempdir()?;
+        fs::create_dir(root.path().join("etc"))?;
+        fs::write(root.path().join("etc").join(name), contents)?;
+        let risks = edits(container, root.path())?;
+        assert!(risks
+            .iter()
+            .all(|risk| risk.obstacle.code == "hosts-edited"));
+        Ok(Vec::from_iter(risks.into_iter().map(|risk| risk.object)))
+    }
+
     #[test]
     fn an_entry_that_no_engine_generates_is_a_risk() -> io::Result<()> {
-        let hosts = tempfile::NamedTempFile::new()?;
         let container = serde_json::json!({
-            "HostsPath": hosts.path(),
+            "HostsPath": "/generated",
             "Config": { "Hostname": "0f0f" },
             "HostConfig": { "ExtraHosts": ["gateway:host-gateway"] },
         });
@@ -131,17 +250,39 @@ mod tests {
             "# 1 note\n127.0.0.1\tlocalhost\nff02::1 ip6-allnodes\n\n10.88.0.1 gateway\n\
             10.88.0.1 host.containers.internal host.docker.internal\n10.88.0.2 0f0f box\n";
         for (edit, expected) in [
-            ("", None),
-            ("10.0.0.5 ledger", Some("ledger")),
-            ("127.0.0.1 localhost ledger", Some("ledger")),
+            ("", ""),
+            ("10.0.0.5 ledger", "ledger in /etc/hosts"),
+            ("127.0.0.1 localhost ledger", "ledger in /etc/hosts"),
         ] {
-            fs::write(&hosts, [generated, edit].concat())?;
-            let risk = edited_hosts(&container)?;
-            assert_eq!(
-                risk.as_ref()
-                    .map(|risk| (risk.obstacle.code, &*risk.object)),
-                expected.map(|name| ("hosts-edited", name))
-            );
+            let edits = edits_of(&container, "hosts", &[generated, edit].concat())?;
+            assert_eq!(edits.concat(), expected);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_resolver_setting_that_no_engine_generates_is_a_risk() -> io::Result<()> {
+        let container = serde_json::json!({
+            "ResolvConfPath": "/generated",
+            "HostConfig": { "Dns": ["198.51.100.53"], "DnsSearch": ["shop.example"] },
+            "NetworkSettings": { "Networks": { "shop": { "Gateway": "10.89.0.1" } } },
+        });
+        let generated = read_of_host("/etc/resolv.conf")?
+            + "\n# Generated by an engine\nnameserver 127.0.0.11\nnameserver 10.89.0.1\n\
+            nameserver 198.51.100.53\nsearch dns.podman shop.example\noptions ndots:0\n";
+        for (edit, expected) in [
+            ("", ""),
+            (
+                "nameserver 198.51.100.5",
+                "nameserver 198.51.100.5 in /etc/resolv.conf",
+            ),
+            (
+                "search shop.example lab.example",
+                "search lab.example in /etc/resolv.conf",
+            ),
+        ] {
+            let edits = edits_of(&container, "resolv.conf", &[&generated, edit].concat())?;
+            assert_eq!(edits.concat(), expected);
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ use pmig_host::workload::Network;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::setns;
@@ -114,8 +115,15 @@ pub fn candidates(
     {
         return Ok(None);
     }
+    let edits = |inspected: &Value| etc_files::edits(inspected, procfs::path::root(init).as_ref());
     if !has_replicas(image) {
-        return Ok(is_migration.then_some((binds, Vec::new())));
+        let risks = match image.engine {
+            EngineKind::Rootless(_) if is_migration => {
+                edits(&image.engine.foreground()?.inspect(&image.id)?)?
+            }
+            _ => Vec::new(),
+        };
+        return Ok(is_migration.then_some((binds, risks)));
     }
     setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
@@ -127,8 +135,8 @@ pub fn candidates(
             let (files, staying) = compose::belongings(image.engine, &inspected)?;
             items.extend(files);
             notes.extend(staying);
-            notes.extend(etc_files::edited_hosts(&inspected)?);
         }
+        notes.extend(edits(&inspected)?);
         Ok(Some((items, notes)))
     })
 }

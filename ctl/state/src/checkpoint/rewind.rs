@@ -9,12 +9,19 @@
 use crate::checkpoint::put_back::read_saved;
 use crate::checkpoint::put_back::Rewind;
 use crate::files::blocks;
+use crate::files::digests;
+use crate::files::identity;
 use crate::files::identity::ANY_MTIME;
 use crate::files::manifest::is_elsewhere;
 use crate::files::manifest::is_on_tmpfs;
 use crate::files::staging::is_written;
 use crate::files::trees::restore::written_files_except;
+use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
+use crate::image::file_rules::FileRules;
+use crate::image::file_rules::Fingerprint;
+use crate::image::file_rules::Rule;
 use crate::image::filesync::ManifestEntry;
 use crate::image::ranges;
 use crate::image::tree::Tree;
@@ -27,6 +34,8 @@ use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::symlinks::Parent;
 use pmig_sys::credentials;
+use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_wire::file::open;
 use pmig_wire::ghost_files::CONTENTS_REPLACES;
@@ -195,6 +204,7 @@ pub fn plan(
         accepted.extend(ids);
     }
     accept(tree, &accepted);
+    mark_lookalikes(checkpoint, tree);
     for of in tree
         .files
         .iter_mut()
@@ -232,6 +242,46 @@ pub fn plan(
     // They say what is outdated on the hosts that a running process has left.
     tree.remnants.clear();
     (rewinds, found)
+}
+
+/// Compares the saved files that have no digest with this host's of the same size and mtime. One that differs gets a digest that
+/// no file has, and one that cannot be read a fingerprint that proves nothing.
+fn mark_lookalikes(checkpoint: &Checkpoint, tree: &mut Tree) {
+    let differs = |saved: &OpenFile| {
+        let status = file::status_of_path(&CString::new(saved.path.as_slice())?, false)?;
+        if identity::compare(saved, &status, CaptureMode::Frozen).is_some() {
+            return Ok(false);
+        }
+        let file = File::options()
+            .read(true)
+            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
+            .open(Parent::of(&saved.path)?.reach(&saved.path))?;
+        io::Result::Ok(compare(checkpoint, saved, &file, status.size)?.1)
+    };
+    let mut marks = Vec::new();
+    for offer in tree.offered() {
+        let (saved, id) = (offer.first, offer.first.id());
+        let is_compared = file_rules::rule(tree, id).is_some() || tree.build(id).is_some();
+        if is_compared || !tree.is_hosts(&saved.path) {
+            continue;
+        }
+        let digest = match differs(saved).unless_gone() {
+            Ok(None | Some(false)) => continue,
+            Ok(Some(true)) => Some([0; 32]),
+            Err(_) => None,
+        };
+        let accessed = offer.group.iter().filter(|file| digests::is_accessed(file));
+        marks.extend(accessed.map(|file| (file.id(), digest)));
+    }
+    for (id, digest) in marks {
+        let fingerprint = Fingerprint {
+            digest,
+            ..Fingerprint::default()
+        };
+        tree.parts
+            .get_mut::<FileRules>()
+            .add(id, Rule::Contents(fingerprint));
+    }
 }
 
 /// A log may tell twice what a job has done twice.
@@ -353,4 +403,58 @@ fn compare(
         }
     }
     Ok((pieces, differs))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkpoint::file_data::FileSaver;
+    use crate::files::manifest;
+    use crate::files::trees::capture;
+    use crate::image::trees::Root;
+    use crate::restorer;
+    use crate::restorer::testing;
+    use pmig_checkpoint::format::Description;
+    use pmig_checkpoint::writer::Writer;
+    use pmig_proto::CopyMode;
+    use pmig_proto::MigrationId;
+
+    #[test]
+    fn a_closed_file_without_a_digest_is_compared_with_its_saved_data(
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let (directory, mut tree) = (tempfile::tempdir()?, testing::image(std::process::id()));
+        let path = directory.path().join("input");
+        let unpack = |text| {
+            fs::write(&path, text)?;
+            File::open(&path)?.set_modified(std::time::UNIX_EPOCH)
+        };
+        unpack("1.0.1")?;
+        tree.copied.roots.push(Root {
+            path: directory.path().as_os_str().as_encoded_bytes().to_vec(),
+            is_optional: false,
+            is_shared: false,
+        });
+        capture::list(&mut tree, CaptureMode::Frozen)?;
+        manifest::describe(&mut tree, CopyMode::Update, CaptureMode::Frozen)?;
+        let file = tempfile::tempfile()?;
+        let mut writer = Writer::new(Box::new(file.try_clone()?), MigrationId::random()?, None, 0)?;
+        let extents = FileSaver::new(None).save_rest(&tree, &[], &mut writer)?;
+        writer.finish(&Description {
+            extents,
+            ..Description::default()
+        })?;
+        let checkpoint = Checkpoint::open(vec![file])?;
+        for (text, expected) in [("1.0.1", ""), ("1.0.2", "file-newer")] {
+            unpack(text)?;
+            let mut tree = tree.clone();
+            mark_lookalikes(&checkpoint, &mut tree);
+            let found = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
+            let codes = found.map(|finding| finding.code.to_string());
+            assert_eq!(
+                String::from_iter(codes.filter(|code| code.starts_with("file-"))),
+                expected
+            );
+        }
+        Ok(())
+    }
 }

@@ -47,6 +47,8 @@ use std::time::UNIX_EPOCH;
 
 /// Starts the description of a file that differs in nothing else.
 pub(super) const MTIME: &str = "mtime";
+/// The reason for not trusting a file of which one host has no digest.
+pub(crate) const UNVERIFIED: &str = "its contents could not be compared";
 /// How much is read for one offer, which the peer waits for.
 const MAX_BYTES: u64 = 1 << 30;
 /// How much is read in a freeze. If that is too little, the migration begins anew.
@@ -155,7 +157,7 @@ fn candidates(tree: &Tree) -> Vec<&OpenFile> {
             && is_accessed(file)
             && file.file.size.get() != 0
             && !programs.contains(&file.object())
-            && !file_rules::stays(tree, file.id())
+            && (!file_rules::stays(tree, file.id()) || file_rules::is_among_logs(tree, file.id()))
             && !is_below(&file.path, b"/proc")
             && !is_below(&file.path, b"/sys")
             && !tree.homefs.serves(&file.path)
@@ -179,14 +181,17 @@ fn is_readable(uses: &Uses<'_>, files: &[&OpenFile]) -> bool {
 /// Gives the files their fingerprints. The file manifest must be complete, and the calling thread must see the mounts of the
 /// processes.
 pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
-    let rules = fingerprints(tree, mode)?;
-    if !rules.is_empty() {
-        tree.parts.get_mut::<FileRules>().by_file.extend(rules);
+    for (id, fingerprint) in fingerprints(tree, mode)? {
+        let rule = match file_rules::is_among_logs(tree, id) {
+            true => Rule::ContentsAmongLogs(fingerprint),
+            false => Rule::Contents(fingerprint),
+        };
+        tree.parts.get_mut::<FileRules>().add(id, rule);
     }
     Ok(())
 }
 
-fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Rule)>, CaptureError> {
+fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Fingerprint)>, CaptureError> {
     let (all, mut rules) = (candidates(tree), Vec::new());
     if all.is_empty() {
         return Ok(rules);
@@ -215,9 +220,7 @@ fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Rule)>, Capt
             }
             Err(cause) => {
                 tracing::debug!(%cause, file = files[0].display(), "cannot inspect a file");
-                let unverified =
-                    |file: &&OpenFile| (file.id(), Rule::Contents(Fingerprint::default()));
-                rules.extend(files.iter().map(unverified));
+                rules.extend(files.iter().map(|file| (file.id(), Fingerprint::default())));
                 continue;
             }
         };
@@ -238,7 +241,7 @@ fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Rule)>, Capt
             () if is_shared || is_changing => read_within(&mut 0, &held, &status),
             () => read_within(&mut budget, &held, &status),
         };
-        // Each restore would otherwise find the copy that the last one has made, and doubt it.
+        // The restore compares it with the saved data.
         if digest.is_none() && is_offered && tree.copied.is_checkpoint {
             continue;
         }
@@ -248,11 +251,7 @@ fn fingerprints(tree: &Tree, mode: CaptureMode) -> Result<Vec<(u32, Rule)>, Capt
             is_shared,
             digest,
         };
-        rules.extend(
-            files
-                .iter()
-                .map(|file| (file.id(), Rule::Contents(fingerprint))),
-        );
+        rules.extend(files.iter().map(|file| (file.id(), fingerprint)));
     }
     Ok(rules)
 }
@@ -275,12 +274,14 @@ fn read_within(budget: &mut u64, held: &HeldFile, status: &Status) -> Option<Dig
 
 /// Reads the files of a survey that the destination has refused for lack of a digest. One that cannot be read stays refused.
 pub fn read_refused(records: &[u8], obstacles: &[ObstacleReport]) {
-    let detail = format!(" ({MTIME} ");
+    let details = [format!(" ({MTIME} "), format!(" ({UNVERIFIED})")];
     let refusals = obstacles.iter().filter(|obstacle| obstacle.refuses());
     let paths: HashSet<&str> = refusals
         .filter_map(|obstacle| match obstacle.code == FILE_UNVERIFIED.code {
             true => Some(obstacle.object.as_str()),
-            false => Some(obstacle.object.rsplit_once(&detail)?.0),
+            false => details
+                .iter()
+                .find_map(|detail| Some(obstacle.object.rsplit_once(detail)?.0)),
         })
         .collect();
     if let Some(Ok(tree)) = (!paths.is_empty()).then(|| Tree::from_records(records)) {

@@ -45,8 +45,6 @@ impl Difference {
 pub(crate) const ANY_MTIME: i64 = i64::MIN;
 
 const OTHER_CONTENTS: &str = "other contents, with the same size and mtime";
-/// The reason for not trusting a file for which [`has_same_contents`] has no answer.
-pub(crate) const UNVERIFIED: &str = "its contents could not be compared";
 
 /// The reason for refusing to open a file as root on behalf of a user.
 pub(crate) const OWNER_DIFFERS: &str =
@@ -138,9 +136,9 @@ pub(crate) fn differs_in(
 ) -> Option<Difference> {
     let rule = file_rules::rule(tree, open.id());
     // Only a file on a shared file system could become equal by the freeze.
-    let capture_mode = match rule {
-        Some(Rule::DataAmongLogs) => CaptureMode::Frozen,
-        _ => capture_mode,
+    let capture_mode = match file_rules::is_among_logs(tree, open.id()) {
+        true => CaptureMode::Frozen,
+        false => capture_mode,
     };
     let Some(difference) = differs(open, tree.build(open.id()), status, capture_mode, &file) else {
         let is_other = has_same_contents(tree, open, status, file) == Some(false);

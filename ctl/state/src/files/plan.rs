@@ -2,15 +2,15 @@
 //! Decides for each file in the source's manifest whether it is already here, is created, replaces another, or is
 //! refused.
 
+use crate::files::digests;
 use crate::files::identity;
 use crate::files::identity::Difference;
 use crate::files::manifest::is_on_tmpfs;
-use crate::files::stale_copies::restore::is_unchanged;
+use crate::files::stale_copies::restore::is_stale;
 use crate::files::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::filesync::ManifestEntry;
-use crate::image::filesync::StaleCopy;
 use crate::image::hugetlb::HugetlbImage;
 use crate::image::process;
 use crate::image::tree::Tree;
@@ -102,9 +102,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
             .open(Path::new(std::ffi::OsStr::from_bytes(&of.path)))
     };
     // A stale copy of the tree's own file is older, whatever the clocks of the hosts say.
-    let stamp = Stamp::from(&status);
-    let is_it = |one: &StaleCopy| one.path == of.path && is_unchanged(tree, &stamp, one);
-    let is_left = || tree.remnants.iter().any(is_it);
+    let is_left = || is_stale(tree, &of.path, &Stamp::from(&status));
     let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
     let may_replace = offer.contents.flags.get() & CONTENTS_REPLACES != 0;
     // Writable files are compared too: one that differs at this point is copied.
@@ -125,12 +123,12 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
             && identity::has_same_contents(tree, of, &status, open).is_none() =>
         {
             match yields() {
-                true => refused(&destination::FILE_DIFFERS, identity::UNVERIFIED),
+                true => refused(&destination::FILE_DIFFERS, digests::UNVERIFIED),
                 // It may be this host's own, and is not older.
                 false if tree.is_closed_in_copied_tree(of) && !is_left() && !may_replace => {
-                    refused(&destination::FILE_NEWER, identity::UNVERIFIED)
+                    refused(&destination::FILE_UNVERIFIED, digests::UNVERIFIED)
                 }
-                false => Verdict::Replaces(status, identity::UNVERIFIED.to_owned()),
+                false => Verdict::Replaces(status, digests::UNVERIFIED.to_owned()),
             }
         }
         None => Verdict::Same(status),

@@ -9,10 +9,12 @@ use crate::files::directories;
 use crate::files::nodes::make_hard_link;
 use crate::files::plan;
 use crate::files::plan::Verdict;
+use crate::files::stale_copies::restore::is_stale;
 use crate::files::stream;
 use crate::files::trees;
 use crate::files::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::ManifestEntry;
 use crate::image::tree::Tree;
@@ -29,6 +31,7 @@ use pmig_host::symlinks::Parent;
 use pmig_proto::MigrationId;
 use pmig_sys::file;
 use pmig_wire::file::open;
+use pmig_wire::ghost_files::CONTENTS_REPLACES;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -65,6 +68,8 @@ pub(crate) struct Copy {
 /// The staged files of one migration. They are removed on drop, unless [`StagedFiles::into_ledger`] took them over.
 #[derive(Debug, Default)]
 pub struct StagedFiles {
+    /// Whether the files are those of a checkpoint.
+    pub is_restore: bool,
     undo_log: UndoLog,
     name: String,
     next: u32,
@@ -157,6 +162,7 @@ impl StagedFiles {
             }
             let before = Stamp::of_path(path);
             let before = before.map_err(VesselError::agent("stat a file"))?;
+            self.protect(tree, path, before, offer.contents.flags.get());
             let missing = plan::missing_ancestors(path).0.into_iter();
             ways.extend(missing.filter_map(|path| known.get_key_value(path)));
             begun.push(PendingCopy {
@@ -177,7 +183,7 @@ impl StagedFiles {
         let mut links = Vec::new();
         if capture_mode == CaptureMode::Frozen {
             for one in &trees.links {
-                links.push((*one, self.log_link(one)?));
+                links.push((*one, self.log_link(tree, one)?));
             }
             self.undo_log.directory_changes = trees.changes(&self.undo_log.directories);
             let remembered = self.undo_log.directory_changes.remember();
@@ -238,9 +244,24 @@ impl StagedFiles {
         Ok(())
     }
 
+    /// Has the file that is replaced at `path` set aside, unless it is an outdated one of the processes themselves. So is one that a
+    /// restore overwrites, as its `flags` say.
+    fn protect(&mut self, tree: &Tree, path: &[u8], before: Option<Stamp>, flags: u32) {
+        let is_outdated = |stamp: Stamp| {
+            tree.is_private(path)
+                || file_rules::runtime_file(tree, path).is_some()
+                || self.is_restore && flags & CONTENTS_REPLACES != 0
+                || is_stale(tree, path, &stamp)
+        };
+        if !before.is_none_or(is_outdated) {
+            self.undo_log.precious.insert(path.to_vec());
+        }
+    }
+
     /// Enters a link of a copied tree into the undo log. Returns its temporary path.
-    fn log_link(&mut self, one: &Node) -> Result<Vec<u8>, VesselError> {
+    fn log_link(&mut self, tree: &Tree, one: &Node) -> Result<Vec<u8>, VesselError> {
         let before = Stamp::of_path(&one.path).map_err(VesselError::agent("stat a link"))?;
+        self.protect(tree, &one.path, before, one.node.flags.get());
         let temporary = self.fresh_name(&one.path);
         self.undo_log.entries.push(Entry {
             temporary: temporary.clone(),
@@ -663,7 +684,7 @@ mod tests {
             .prepare(&offered(&two, 1, 1), CaptureMode::Frozen)
             .expect("begun");
         assert_eq!(names(root.path()).len(), 1);
-        let undo_log = copies.into_ledger().expect("handed over");
+        let mut undo_log = copies.into_ledger().expect("handed over");
         undo_log.place();
         assert_eq!(names(root.path()), [two]);
     }
@@ -685,6 +706,43 @@ mod tests {
             error.to_string().contains("has been replaced") && !path.exists(),
             "{error}"
         );
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_replaced_file_is_set_aside_unless_it_is_a_stale_copy() -> io::Result<()> {
+        for (is_stale, is_hidden) in [(false, false), (false, true), (true, true)] {
+            let (root, state) = (tempfile::tempdir()?, tempfile::tempdir()?);
+            let path = root.path().canonicalize()?.join("older");
+            fs::write(&path, "theirs")?;
+            let mut tree = offered(&path, 6, i64::from(u32::MAX));
+            let status = file::status_of(File::open(&path)?.as_fd())?;
+            let stale = image::filesync::StaleCopy::of(&tree.files[0].path, &status);
+            tree.remnants.extend(is_stale.then_some(stale));
+            let id = MigrationId::random().map_err(io::Error::other)?;
+            let mut copies = StagedFiles::new(Some(&state.path().join("copies")), id);
+            copies.prepare(&tree, CaptureMode::Frozen).expect("begun");
+            let copy = copies.copy_of(1).expect("a copy").file()?;
+            std::os::unix::fs::FileExt::write_all_at(&copy, b"copied", 0)?;
+            let mut log = copies.into_ledger().expect("handed over");
+            undo_log::placement::place_all(&mut log).expect("placed");
+            if is_hidden {
+                undo_log::placement::hide_backups(&log);
+            }
+            undo_log::placement::confirm(&mut log);
+            assert_eq!(undo_log::take_failures(&mut log), [""; 0]);
+            assert_eq!(names(root.path()).len(), 1);
+            assert_eq!(fs::read(&path)?, b"copied");
+            let entries = pmig_host::set_aside::Store::new(state.path()).entries()?;
+            let kept = entries.iter().map(|entry| {
+                fs::read_to_string(format!("{}{}", entry.path.display(), path.display()))
+            });
+            assert_eq!(
+                kept.collect::<io::Result<String>>()?,
+                if is_stale { "" } else { "theirs" }
+            );
+        }
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 
 /// A place for a backup.
 pub(super) struct HiddenBackup {
-    directory: Vec<u8>,
+    pub(super) directory: Vec<u8>,
     file: Vec<u8>,
 }
 

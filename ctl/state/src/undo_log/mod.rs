@@ -9,6 +9,7 @@ pub(crate) mod files;
 mod hidden_backup;
 pub mod network;
 pub mod placement;
+mod replaced;
 #[cfg(test)]
 mod tests;
 
@@ -55,6 +56,9 @@ pub struct UndoLog {
     /// Whether an entry tells that it was placed during the restore. In a log of 0.4.0 it does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) marks_placed: bool,
+    /// The paths at which an entry replaces a file of this host's own, which is set aside.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) precious: BTreeSet<Vec<u8>>,
     /// Created directories, parents first.
     pub(crate) directories: Vec<Vec<u8>>,
     /// The directories that the source has removed. They exist only until the files in them are open and unlinked.

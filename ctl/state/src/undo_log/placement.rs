@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the staged files their names.
 //!
-//! Placement deletes no file: what it replaces or removes keeps a backup name. The backups are dropped after the
+//! Placement deletes no file: what it replaces or removes keeps a backup name. The backups are dropped or set aside after the
 //! thaw, and until then discarding the log puts them back. Each step goes by what is on disk, so the next agent can repeat it.
 
 use crate::undo_log::as_user;
@@ -12,12 +12,15 @@ use crate::undo_log::files::unlink;
 use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
 use crate::undo_log::hidden_backup::HiddenBackup;
+use crate::undo_log::replaced::ReplacedFiles;
 use crate::undo_log::UndoLog;
 use pmig_host::error::VesselError;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
+use pmig_host::set_aside::Store;
 use pmig_host::symlinks::Parent;
 use pmig_sys::credentials;
+use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -56,7 +59,7 @@ pub fn hide_backups(log: &UndoLog) {
 }
 
 /// Drops the backups, because the processes run.
-pub fn confirm(log: &UndoLog) {
+pub fn confirm(log: &mut UndoLog) {
     log.drop_backups();
 }
 
@@ -86,7 +89,7 @@ pub(crate) fn place_private(entry: &Entry) -> io::Result<()> {
 
 impl UndoLog {
     /// Redoes the placement that a crash may have lost, for good: the processes have run.
-    pub fn place(&self) {
+    pub fn place(&mut self) {
         as_user(self.file_user().as_ref(), || log_error(self.apply()));
         self.drop_backups();
     }
@@ -101,17 +104,18 @@ impl UndoLog {
         Ok(())
     }
 
+    fn migration(&self) -> String {
+        let name = self.file.as_ref().and_then(|file| file.file_name());
+        name.unwrap_or_default().to_string_lossy().into_owned()
+    }
+
     fn staged(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.is_staged())
     }
 
     /// Returns the path, the stamp and the backup name of each stale copy. That name is in a directory that stays.
     fn stale(&self) -> impl Iterator<Item = (&[u8], Stamp, Vec<u8>)> {
-        let migration = self
-            .file
-            .as_ref()
-            .and_then(|file| file.file_name())
-            .unwrap_or_default();
+        let migration = self.migration();
         self.removed
             .iter()
             .enumerate()
@@ -119,7 +123,7 @@ impl UndoLog {
                 let mut ancestors = ancestor_directories(path).into_iter();
                 let directory =
                     ancestors.rfind(|ancestor| !self.directory_changes.removed.contains(*ancestor));
-                let name = format!("/.pmig-{}-stale{index}.old", migration.to_string_lossy());
+                let name = format!("/.pmig-{migration}-stale{index}.old");
                 (
                     &path[..],
                     *stamp,
@@ -175,18 +179,42 @@ impl UndoLog {
     }
 
     /// Makes the placement final.
-    pub(crate) fn drop_backups(&self) {
+    pub(crate) fn drop_backups(&mut self) {
+        let precious = self
+            .staged()
+            .filter(|entry| self.precious.contains(&entry.path));
+        let origins: HashMap<_, _> = precious
+            .map(|entry| (entry.backup(), &entry.path))
+            .collect();
+        let mut replaced = ReplacedFiles::new(self.migration());
         as_user(self.file_user().as_ref(), || {
             for (backup, expected) in self.backups() {
                 log_error(self.step("remove", &backup, || {
-                    let dispose = |path: &[u8]| drop_backup(path, &backup, expected);
-                    match HiddenBackup::find(&backup, expected) {
+                    let hidden = HiddenBackup::find(&backup, expected);
+                    let neighbour = hidden
+                        .as_ref()
+                        .map_or(&backup, |hidden| &hidden.directory)
+                        .clone();
+                    let mut dispose = |path: &[u8]| match origins.get(&backup) {
+                        Some(origin)
+                            if Stamp::of_path(path)?
+                                .is_some_and(|found| found.has_version_of(expected)) =>
+                        {
+                            replaced.gather(path, origin, &neighbour)
+                        }
+                        _ => drop_backup(path, &backup, expected),
+                    };
+                    match hidden {
                         Some(hidden) => hidden.take(dispose),
                         None => dispose(&backup),
                     }
                 }));
             }
         });
+        // The logs have a directory of their own in the agent's state directory.
+        if let Some(state) = self.file.as_ref().and_then(|file| file.ancestors().nth(2)) {
+            self.failures.extend(replaced.set_aside(&Store::new(state)));
+        }
     }
 
     /// Returns whether a staged file or a backup proves that the log has not been settled.

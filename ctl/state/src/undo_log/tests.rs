@@ -151,7 +151,7 @@ fn discard_keeps_a_replaced_file() {
 
 #[test]
 fn conflicting_files_are_renamed_aside() {
-    let scene = scene();
+    let mut scene = scene();
     let root = scene.directory.path();
     fs::write(root.join("made/fresh"), "theirs").expect("written");
     fs::write(root.join("old"), "theirs too").expect("written");
@@ -364,7 +364,7 @@ fn a_hidden_backup_is_dropped_after_the_thaw() {
     placement::place_all(&mut scene.undo_log).expect("placed");
     placement::hide_backups(&scene.undo_log);
     assert!(scene.undo_log.is_unsettled());
-    placement::confirm(&scene.undo_log);
+    placement::confirm(&mut scene.undo_log);
     assert!(!scene.undo_log.is_unsettled());
     assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
 }

@@ -14,6 +14,6 @@ obstacles! {
         "the copy of its directory would lack {object}",
         "remove that cause; for a mount point, add --copy-dir";
     HOSTS_EDITED, Risk, Source, "O19", "hosts-edited",
-        "the container would lose the entry for {object} that was added to its /etc/hosts",
-        "create it with --add-host instead";
+        "the container would lose {object}, which its engine does not generate",
+        "create it with --add-host, --dns, --dns-search or --dns-option instead";
 }

@@ -165,7 +165,7 @@ obstacles! {
         "nothing to do unless processes that stay behind also use the file: the two copies will diverge";
     FILE_REPLACED, Note, Destination, "F2", "file-replaced",
         "{object} replaces a different version of the file on the destination",
-        "nothing to do unless processes that stay behind also use the file: the two copies will diverge";
+        "`pmigctl set-aside` there lists that version, unless it was an outdated one of these processes";
     DIRECTORY_MADE, Note, Destination, "F2", "directory-made",
         "the directory {object} does not exist on the destination and is created for migrated files or sockets",
         "nothing to do unless the program needs files in it that it does not have open";
@@ -198,7 +198,7 @@ obstacles! {
         "compare the two; --copy-files=replace or restore --overwrite replaces it";
     FILE_UNVERIFIED, Risk, Destination, "F1", "file-unverified",
         "{object} has the same size and mtime on the destination, but is too large or too busy to compare",
-        "compare the two with b3sum or sha256sum, or put the file on a file system that both hosts mount";
+        "compare the two with b3sum or sha256sum, replace it with --copy-files=replace, or put it on a file system that both hosts mount";
     SQLITE_DEVICE, Risk, Destination, "F2", "sqlite-device",
         "the SQLite database {object} has another device number: a second connection of the job could corrupt it",
         "restore the job where it was saved, unless it never opens the database twice at a time";

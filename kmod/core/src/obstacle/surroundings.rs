@@ -5,8 +5,8 @@ use super::obstacles;
 
 obstacles! {
     FIREWALL_DIFFERS, Risk, Both, "F7", "firewall-differs",
-        "the firewalls of the hosts treat a port differently: {object}",
-        "give that port the same rules on both hosts";
+        "the firewalls of the hosts treat a port or bridge differently: {object}",
+        "give it the same rules on both hosts";
     LOCAL_PEER, Risk, Both, "F7", "local-peer",
         "the workload would no longer reach its peer on localhost: {object}",
         "name both in one command, so that they move together";

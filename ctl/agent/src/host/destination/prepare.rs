@@ -125,7 +125,8 @@ impl HostDestination {
         let participant =
             (size != 0).then(|| Participant::join(group_of(migration), size, renumbered));
         let saved = plan.checkpoint.clone().map(PrecopiedPages::in_checkpoint);
-        let copies = StagedFiles::new(machine.copies.as_deref(), migration);
+        let mut copies = StagedFiles::new(machine.copies.as_deref(), migration);
+        copies.is_restore = plan.checkpoint.is_some();
         let cpu_change = CpuChange::of(plan)?;
         Ok(Self {
             machine: machine.clone(),

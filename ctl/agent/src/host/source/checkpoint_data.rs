@@ -6,6 +6,7 @@ use crate::host::machine::HostMachine;
 use crate::plan::Plan;
 use crate::survey::Survey;
 use bytesize::ByteSize;
+use pmig_core::obstacle::data::HOSTS_EDITED;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_core::obstacle::source::DATA_UNSAVED;
@@ -58,7 +59,7 @@ impl HostMachine {
                     note
                 };
                 let unsaved = unsaved(&workload, &survey)?.into_iter().map(note);
-                unsaved.chain(unclaimed(&found)).collect()
+                unsaved.chain(unsaveable(&found)).collect()
             }
             // The checkpoint is the same without the list.
             Err(failure) => {
@@ -93,7 +94,7 @@ impl HostMachine {
                 .filter(|found| found.refuses())
                 .map(Found::report),
         );
-        survey.obstacles.extend(unclaimed(&discovery.found));
+        survey.obstacles.extend(unsaveable(&discovery.found));
         let binds = unclaimed_binds(Some(workload), &survey)?;
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {
@@ -114,11 +115,11 @@ impl HostMachine {
     }
 }
 
-/// Returns the notes on files that the workload may use, and that no rule claims.
-fn unclaimed(found: &[Found]) -> impl Iterator<Item = ObstacleReport> + '_ {
+/// Returns the notes on files that the workload may use, and that no rule claims, and the risks for edits that an engine drops.
+fn unsaveable(found: &[Found]) -> impl Iterator<Item = ObstacleReport> + '_ {
     let notes = found
         .iter()
-        .filter(|note| note.obstacle.code == DATA_UNCLAIMED.code);
+        .filter(|note| [DATA_UNCLAIMED.code, HOSTS_EDITED.code].contains(&note.obstacle.code));
     notes.map(Found::report)
 }
 

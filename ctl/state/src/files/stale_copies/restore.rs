@@ -116,7 +116,7 @@ pub(crate) struct StaleCopies {
 }
 
 /// Returns whether the file with `stamp` is `copy`. A home node restores /dev/shm after a reboot, with new inode numbers.
-pub(crate) fn is_unchanged(tree: &Tree, stamp: &Stamp, copy: &StaleCopy) -> bool {
+fn is_unchanged(tree: &Tree, stamp: &Stamp, copy: &StaleCopy) -> bool {
     // A visitor with locks keeps its view at home.
     let may_be_home = tree.homefs.is_back
         || tree
@@ -126,6 +126,12 @@ pub(crate) fn is_unchanged(tree: &Tree, stamp: &Stamp, copy: &StaleCopy) -> bool
             .is_some_and(|image| image.has_locked && image.home.is_some());
     stamp.is_of(copy)
         || may_be_home && is_below(&copy.path, b"/dev/shm") && stamp.has_size_and_mtime_of(copy)
+}
+
+/// Returns whether the file with `stamp` is one that the processes have left at `path`.
+pub(crate) fn is_stale(tree: &Tree, path: &[u8], stamp: &Stamp) -> bool {
+    let mut copies = tree.remnants.iter();
+    copies.any(|copy| copy.path == path && is_unchanged(tree, stamp, copy))
 }
 
 /// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.

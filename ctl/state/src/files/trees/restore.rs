@@ -305,6 +305,10 @@ impl<'a> TreePlan<'a> {
         let objection = match &verdict {
             Verdict::Same(_) => return,
             Verdict::Made => None,
+            // Whoever accepts this risk vouches for the file.
+            Verdict::Refused(risk, _) if risk.is_risk() && !self.tree.copied.is_optional(path) => {
+                return self.findings.push((risk, offer.first.display()))
+            }
             Verdict::Refused(obstacle, reason) => return self.conflict(path, obstacle, reason),
             Verdict::Replaces(status, _) => {
                 self.objection(path, status, contents.uid.get(), contents.flags.get())

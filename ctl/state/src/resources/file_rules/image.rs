@@ -38,6 +38,8 @@ pub(crate) enum Rule {
     },
     /// A file among the logs whose contents matter to the process, such as MySQL's binlog.
     DataAmongLogs,
+    /// Such a file, once it has its fingerprint.
+    ContentsAmongLogs(Fingerprint),
     /// A name service cache. The process gets the destination's.
     HostCache,
     /// A file for which equal size and mtime are not enough.
@@ -151,7 +153,7 @@ pub(crate) fn rule(tree: &Tree, id: u32) -> Option<&Rule> {
 
 pub(crate) fn fingerprint(tree: &Tree, id: u32) -> Option<&Fingerprint> {
     match rule(tree, id)? {
-        Rule::Contents(fingerprint) => Some(fingerprint),
+        Rule::Contents(fingerprint) | Rule::ContentsAmongLogs(fingerprint) => Some(fingerprint),
         _ => None,
     }
 }
@@ -160,12 +162,16 @@ pub(crate) fn is_log(tree: &Tree, id: u32) -> bool {
     matches!(rule(tree, id), Some(Rule::Log { .. }))
 }
 
-/// Returns whether open file `id` is never copied.
-pub(crate) fn stays(tree: &Tree, id: u32) -> bool {
+pub(crate) fn is_among_logs(tree: &Tree, id: u32) -> bool {
     matches!(
         rule(tree, id),
-        Some(Rule::Log { .. } | Rule::DataAmongLogs | Rule::HostCache)
+        Some(Rule::DataAmongLogs | Rule::ContentsAmongLogs(_))
     )
+}
+
+/// Returns whether open file `id` is never copied.
+pub(crate) fn stays(tree: &Tree, id: u32) -> bool {
+    matches!(rule(tree, id), Some(Rule::Log { .. } | Rule::HostCache)) || is_among_logs(tree, id)
 }
 
 pub(crate) fn runtime_files(tree: &Tree) -> &[RuntimeFile] {

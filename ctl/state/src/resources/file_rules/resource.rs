@@ -107,7 +107,10 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
     let is_workload = data::root_workload(tree).is_some();
     for (id, rule) in &rules.by_file {
         let fits = tree.file(*id).is_some_and(|of| match rule {
-            Rule::Contents(_) => of.can_be_offered() && digests::is_accessed(of),
+            Rule::ContentsAmongLogs(_) if !is_workload => false,
+            Rule::Contents(_) | Rule::ContentsAmongLogs(_) => {
+                of.can_be_offered() && digests::is_accessed(of)
+            }
             Rule::HostCache => of.can_be_offered() && !of.is_writable(),
             _ if listing::is_position(rule) => of.kind() == FileKind::Directory,
             _ => is_workload && of.can_be_offered(),

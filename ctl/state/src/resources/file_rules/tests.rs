@@ -157,6 +157,68 @@ fn a_binlog_and_its_index_are_no_logs() -> TestResult {
 }
 
 #[test]
+fn data_among_logs_is_compared_by_its_contents() -> TestResult {
+    let logs = tempfile::tempdir_in("/var/tmp")?;
+    let (path, mut tree) = (logs.path().join("index"), workload(std::process::id(), &[]));
+    unpack(&path, "bin.1", 5)?;
+    let _file = hold(
+        &mut tree,
+        FileKind::Regular,
+        &path,
+        open::READ | open::WRITE,
+    )?;
+    let id = tree.files[0].id();
+    tree.parts
+        .get_mut::<FileRules>()
+        .add(id, Rule::DataAmongLogs);
+    digests::describe(&mut tree, Running)?;
+    let tree = Tree::from_records(&tree.to_records())?;
+    unpack(&path, "bin.1", 5)?;
+    assert_eq!(refusals(&tree, Running, None), [""; 0]);
+    unpack(&path, "bin.2", 5)?;
+    assert_eq!(refusals(&tree, Running, None), ["data-in-doubt"]);
+    Ok(())
+}
+
+#[test]
+fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
+    for (is_optional, code) in [(false, "file-unverified"), (true, "file-kept")] {
+        let directory = tempfile::tempdir_in("/var/tmp")?;
+        let (path, mut tree) = (
+            directory.path().join("input"),
+            testing::image(std::process::id()),
+        );
+        unpack(&path, "same", 4)?;
+        tree.copied.roots.push(crate::image::trees::Root {
+            path: directory.path().as_os_str().as_bytes().to_vec(),
+            is_optional,
+            is_shared: false,
+        });
+        crate::files::trees::capture::list(&mut tree, Running)?;
+        manifest::describe(&mut tree, CopyMode::Update, Running)?;
+        // As after a survey that has spent its budget, and with the ctime of another host.
+        let (id, unread) = (tree.files[0].id(), Rule::Contents(Default::default()));
+        tree.parts.get_mut::<FileRules>().add(id, unread);
+        let found = restorer::check(&tree, Running, 0);
+        let found = found
+            .iter()
+            .find(|finding| finding.code == code)
+            .ok_or(code)?;
+        let report = pmig_proto::ObstacleReport {
+            code: code.to_owned(),
+            object: found.object.clone(),
+            ..pmig_host::found::Found::process(&pmig_core::obstacle::destination::FILE_NEWER)
+                .report()
+        };
+        digests::read_refused(&tree.to_records(), &[report]);
+        digests::describe(&mut tree, Running)?;
+        unpack(&path, "same", 4)?;
+        assert_eq!(refusals(&tree, Running, None), [""; 0]);
+    }
+    Ok(())
+}
+
+#[test]
 fn data_is_checked_after_the_freeze_by_its_size() -> TestResult {
     let data = testing::directory();
     let path = data.path().join("table");

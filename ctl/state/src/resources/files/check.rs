@@ -2,6 +2,7 @@
 //! Admission checks for the files that the destination opens by path.
 
 use crate::engine::stage::Check;
+use crate::files::digests;
 use crate::files::identity;
 use crate::files::identity::Difference;
 use crate::files::plan;
@@ -10,7 +11,6 @@ use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
 use crate::image::file_rules::Fingerprint;
-use crate::image::file_rules::Rule;
 use crate::image::homefs::is_system;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -145,7 +145,7 @@ fn path(
     let Ok(path) = CString::new(of.path.clone()) else {
         return report.add(&destination::FILE_MISSING, object);
     };
-    let is_among_logs = file_rules::rule(tree, of.id()) == Some(&Rule::DataAmongLogs);
+    let is_among_logs = file_rules::is_among_logs(tree, of.id());
     let status = match file::status_of_path(&path, !of.has(open::NOFOLLOW)) {
         Ok(status) => status,
         Err(_) if cgroup::restore::is_in_own_cgroups(tree, &of.path) => return,
@@ -204,7 +204,7 @@ fn path(
             match is_admitted {
                 true => report.add(
                     &destination::FILE_DIFFERS,
-                    format!("{object} ({})", identity::UNVERIFIED),
+                    format!("{object} ({})", digests::UNVERIFIED),
                 ),
                 false => report.add(&destination::FILE_UNVERIFIED, object.clone()),
             }

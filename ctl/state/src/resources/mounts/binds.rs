@@ -308,7 +308,7 @@ fn has_changed(path: &[u8], since: Duration) -> io::Result<bool> {
 
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
 /// Returns a risk for each mount that has changed since it was `frozen_at` a time since the epoch. That is `None` on another
-/// host, whose ctimes prove nothing.
+/// host, whose ctimes prove nothing. An exact digest settles that, unless it has only the size and mtime of a large file.
 pub fn for_restore(
     tree: &mut Tree,
     frozen_at: Option<Duration>,
@@ -319,6 +319,12 @@ pub fn for_restore(
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
     let is_data = |mount: &&MountPoint| is_writable(mount) && !is_system(mount, false);
+    let is_inexact = |mount: &MountPoint| {
+        digests
+            .get(&mount.path)
+            .is_some_and(|sum| *sum != NOT_EMPTY)
+            && digest(&mount.from, None).is_ok_and(|(_, large_bytes)| large_bytes != 0)
+    };
     let judge = |mount: &MountPoint| match frozen_at.map(|time| has_changed(&mount.from, time)) {
         None => Some(risk(mount, "the checkpoint is of another host")),
         Some(Ok(true)) => Some(risk(mount, "it has changed since the checkpoint")),
@@ -326,8 +332,14 @@ pub fn for_restore(
         Some(Err(error)) => Some(risk(mount, &error.to_string())),
     };
     let risks = of_user(tree)
-        .filter(|_| has_run_on && !insists)
-        .filter(is_data)
+        .filter(|mount| {
+            !insists
+                && if has_run_on {
+                    is_data(mount)
+                } else {
+                    is_inexact(mount)
+                }
+        })
         .filter_map(judge)
         .collect();
     *tree.parts.get_mut() = digests;
@@ -558,6 +570,23 @@ mod tests {
         ] {
             let mut tree = container(&point.path().to_string_lossy(), point.path());
             let risks = for_restore(&mut tree, frozen_at, true, false);
+            assert_eq!(codes(risks).concat(), expected);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_large_file_of_a_checkpoint_is_trusted_only_by_its_ctime() -> io::Result<()> {
+        let point = tempfile::tempdir()?;
+        File::create(point.path().join("file"))?.set_len(MAX_READ + 1)?;
+        for (frozen_at, expected) in [
+            (Some(Duration::from_secs(1 << 40)), ""),
+            (Some(Duration::ZERO), "mount-unverified"),
+            (None, "mount-unverified"),
+        ] {
+            let mut tree = container(&point.path().to_string_lossy(), point.path());
+            assert!(record(&mut tree, true).is_empty());
+            let risks = for_restore(&mut tree, frozen_at, false, false);
             assert_eq!(codes(risks).concat(), expected);
         }
         Ok(())
