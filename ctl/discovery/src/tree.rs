@@ -4,14 +4,16 @@
 use crate::host::existing;
 use crate::host::Host;
 use crate::processes::Process;
-use rustix::fs::IFlags;
+use nix::libc;
+use pmig_host::paths::path_of;
+use pmig_sys::file::Status;
+use pmig_sys::metadata;
+use pmig_sys::walk::Walk;
 use rustix::fs::Mode;
 use rustix::fs::OFlags;
-use rustix::io::Errno;
 use std::collections::BTreeSet;
-use std::fs;
-use std::fs::Metadata;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -36,17 +38,8 @@ pub(crate) struct Tree {
 /// Returns the letters of those flags.
 fn lost_flags(directory: &Path) -> io::Result<String> {
     let how = OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let flags = match rustix::fs::ioctl_getflags(rustix::fs::open(directory, how, Mode::empty())?) {
-        Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::NOSYS) => IFlags::empty(),
-        flags => flags?,
-    };
-    let all = [
-        (IFlags::COMPRESSED, 'c'),
-        (IFlags::JOURNALING, 'j'),
-        (IFlags::PROJECT_INHERIT, 'P'),
-    ];
-    let set = all.into_iter().filter(|(flag, _)| flags.contains(*flag));
-    Ok(set.map(|(_, letter)| letter).collect())
+    let flags = metadata::flags(rustix::fs::open(directory, how, Mode::empty())?)?;
+    Ok(metadata::letters(flags, "cjP"))
 }
 
 /// Walks `root`, but for the absolute paths `skipped`. Returns `None` if it does not exist.
@@ -64,12 +57,12 @@ pub(crate) fn walk(
     let gids: BTreeSet<u32> = unprivileged()
         .flat_map(|process| process.gids.clone())
         .collect();
-    let may_write = |inode: &Metadata| {
-        !inode.is_symlink()
+    let may_write = |inode: &Status| {
+        inode.kind() != libc::S_IFLNK
             && !uids.is_empty()
-            && (uids.contains(&inode.uid())
-                || inode.mode() & 0o002 != 0
-                || (inode.mode() & 0o020 != 0 && gids.contains(&inode.gid())))
+            && (uids.contains(&inode.uid)
+                || inode.mode & 0o002 != 0
+                || (inode.mode & 0o020 != 0 && gids.contains(&inode.gid)))
     };
     let points: Vec<&Path> = host
         .mounts
@@ -80,47 +73,44 @@ pub(crate) fn walk(
         .collect();
     let mut tree = Tree {
         is_file: !top.is_dir(),
-        bytes: top.blocks() * 512,
-        is_writable: may_write(&top),
         ..Tree::default()
     };
     let mut hard_links = BTreeSet::new();
-    let mut pending = Vec::from_iter(top.is_dir().then(|| root.to_owned()));
-    while let Some(directory) = pending.pop() {
-        if tree.flagged.is_none() {
-            let letters = existing(lost_flags(&host.reach(&directory)), &directory)?;
-            let letters = letters.filter(|letters| !letters.is_empty());
-            tree.flagged = letters.map(|letters| (directory.clone(), letters));
+    let mut walk = Walk::new(&host.reach(root), root.as_os_str().as_bytes())?;
+    while let Some(entry) = existing(walk.advance(), root)?.flatten() {
+        let path = path_of(&entry.path).to_owned();
+        let is_inner = path != root;
+        tree.has_entries |= is_inner;
+        if is_inner && skipped.contains(&path) {
+            continue;
         }
-        for entry in existing(fs::read_dir(host.reach(&directory)), &directory)?
-            .into_iter()
-            .flatten()
+        if is_inner
+            && path
+                .file_name()
+                .is_some_and(|name| name.as_bytes().starts_with(b".pmig-"))
         {
-            let entry = entry?;
-            let name = entry.file_name();
-            let path = directory.join(&name);
-            tree.has_entries = true;
-            if skipped.contains(&path) {
+            tree.reserved.push(path);
+        } else if is_inner && points.contains(&path.as_path()) {
+            tree.boundaries.push(path);
+        } else if let Some(inode) = existing(entry.status(), &path)? {
+            let is_directory = inode.kind() == libc::S_IFDIR;
+            if is_directory && inode.device != top.dev() {
+                tree.boundaries.push(path);
                 continue;
             }
-            if name.as_encoded_bytes().starts_with(b".pmig-") {
-                tree.reserved.push(path);
-            } else if points.contains(&path.as_path()) {
-                tree.boundaries.push(path);
-            } else if let Some(inode) = existing(entry.metadata(), &path)? {
-                if inode.is_dir() && inode.dev() != top.dev() {
-                    tree.boundaries.push(path);
-                    continue;
-                }
-                if inode.is_dir() || inode.nlink() == 1 || hard_links.insert(inode.ino()) {
-                    tree.bytes += inode.blocks() * 512;
-                }
-                tree.is_writable = tree.is_writable || may_write(&inode);
-                if inode.is_dir() {
-                    pending.push(path);
-                } else if inode.is_symlink() {
-                    tree.links.push((path, inode.uid()));
-                }
+            if is_directory || inode.links == 1 || hard_links.insert(inode.inode) {
+                tree.bytes += inode.allocated;
+            }
+            tree.is_writable |= may_write(&inode);
+            if is_directory && tree.flagged.is_none() {
+                let letters = existing(lost_flags(&host.reach(&path)), &path)?;
+                let letters = letters.filter(|letters| !letters.is_empty());
+                tree.flagged = letters.map(|letters| (path.clone(), letters));
+            }
+            if is_directory {
+                existing(walk.enter(&entry), &path)?;
+            } else if is_inner && inode.kind() == libc::S_IFLNK {
+                tree.links.push((path, inode.uid));
             }
         }
     }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads files as data and holes, and hashes their blocks.
 
+use pmig_sys::file::read_padded;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
 /// The unit of deltas and holes, in bytes.
 pub(crate) const BLOCK: u64 = 8192;
@@ -120,17 +120,4 @@ fn hole_end(file: &File, offset: u64, block: &[u8]) -> io::Result<u64> {
         Err(Errno::NXIO) => Ok(u64::MAX),
         data => Ok(data? / BLOCK * BLOCK),
     }
-}
-
-fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
-            Ok(0) => break,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            length => filled += length?,
-        }
-    }
-    buffer[filled..].fill(0);
-    Ok(())
 }

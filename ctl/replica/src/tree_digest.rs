@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Digests by which two hosts find out whether they have the same small tree, and one host what has changed in a tree.
 
+use crate::attributes;
 use crate::inode;
 use crate::inode::Inode;
-use crate::wire::Attributes;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::id_map::IdMap;
+use pmig_sys::walk::Walk;
 use rustix::fs;
 use rustix::fs::FileType;
 use rustix::fs::OFlags;
@@ -31,9 +32,7 @@ pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
 /// Like [`digest`], of a copy whose owners and ACLs `map` has translated.
 pub fn digest_with(path: &Path, excluded: &[PathBuf], map: &IdMap) -> io::Result<Option<String>> {
     let root = open_root(path)?;
-    let excluded: Vec<_> = excluded.iter().map(|entry| path.join(entry)).collect();
-    let is_excluded = |entry: &[u8]| excluded.contains(&path.join(inode::as_path(entry)));
-    let entries = match list(&root, is_excluded) {
+    let entries = match list(path, excluded, true) {
         Ok(Some(entries)) => entries,
         Err(error) if error.kind() != io::ErrorKind::CrossesDevices => return Err(error),
         _ => return Ok(None),
@@ -49,18 +48,14 @@ pub fn digest_with(path: &Path, excluded: &[PathBuf], map: &IdMap) -> io::Result
 
 /// Hashes the same properties of each inode of a tree of any size, by its path relative to `root`.
 pub fn inode_digests(root: &Path, excluded: &[PathBuf]) -> io::Result<BTreeMap<PathBuf, String>> {
-    let excluded: Vec<_> = excluded.iter().map(|entry| root.join(entry)).collect();
-    let (top, mut pending, mut digests) = (open_root(root)?, vec![PathBuf::new()], BTreeMap::new());
-    while let Some(path) = pending.pop() {
-        let Some(inode) = find(&top, path.as_os_str().as_bytes())? else {
-            continue;
-        };
-        if inode.file_type() == FileType::Directory {
-            let names = inode.names().unless_gone()?.into_iter().flatten();
-            let children = names.map(|name| path.join(inode::as_path(&name)));
-            pending.extend(children.filter(|child| !excluded.contains(&root.join(child))));
+    let (top, mut digests) = (open_root(root)?, BTreeMap::new());
+    for path in list(root, excluded, false)?.unwrap_or_default() {
+        if let Some(inode) = find(&top, &path)? {
+            digests.insert(
+                inode::as_path(&path).into(),
+                hash(inode, &IdMap::default())?,
+            );
         }
-        digests.insert(path, hash(inode, &IdMap::default())?);
     }
     Ok(digests)
 }
@@ -92,45 +87,41 @@ fn find(root: &Inode, path: &[u8]) -> io::Result<Option<Inode>> {
     }
 }
 
-/// Returns the sorted paths, unless the tree is too large.
-fn list(root: &Inode, is_excluded: impl Fn(&[u8]) -> bool) -> io::Result<Option<Vec<Vec<u8>>>> {
-    let (mut paths, mut visited, mut bytes) = (vec![Vec::new()], 0, 0);
-    while let Some(path) = paths.get(visited).cloned() {
-        visited += 1;
-        let Some(inode) = find(root, &path)? else {
+/// Returns the sorted paths, unless the size of the tree `is_limited`, and too large. Fails at a mount point.
+fn list(root: &Path, excluded: &[PathBuf], is_limited: bool) -> io::Result<Option<Vec<Vec<u8>>>> {
+    let excluded = Vec::from_iter(excluded.iter().map(|entry| root.join(entry)));
+    let (mut walk, mut paths, mut bytes) = (Walk::new(root, b"")?, Vec::new(), 0u64);
+    while let Some(entry) = walk.advance()? {
+        let is_root = entry.path.is_empty();
+        if !is_root && excluded.contains(&root.join(inode::as_path(&entry.path))) {
             continue;
-        };
-        if inode.file_type() == FileType::Directory {
-            for entry in std::fs::read_dir(inode.magic_link())? {
-                let child = inode::join(&path, entry?.file_name().as_bytes());
-                if !is_excluded(&child) {
-                    paths.push(child);
-                }
-                if paths.len() > MAX_ENTRIES {
-                    return Ok(None);
-                }
+        }
+        match entry.status().unless_gone()? {
+            None => continue,
+            Some(status) if status.is_mount() && !is_root => {
+                return Err(rustix::io::Errno::XDEV.into())
             }
-        } else {
-            bytes = inode.size().saturating_add(bytes);
+            Some(status) if status.kind() == libc::S_IFDIR => walk.enter(&entry)?,
+            Some(status) => bytes = bytes.saturating_add(status.size),
+        }
+        paths.push(entry.path);
+        if is_limited && (paths.len() > MAX_ENTRIES || bytes > MAX_BYTES) {
+            return Ok(None);
         }
     }
     paths.sort_unstable();
-    Ok((bytes <= MAX_BYTES).then_some(paths))
+    Ok(Some(paths))
 }
 
 fn describe(path: &[u8], inode: Inode, map: &IdMap, limit: u64) -> io::Result<Vec<u8>> {
     let inode = inode.open(OFlags::RDONLY)?;
     let mut contents = blake3::Hasher::new();
-    let mut attributes = Attributes::capture(&inode)?;
-    attributes.translate(map);
+    let mut attributes = attributes::capture(&inode)?;
+    attributes::translate(&mut attributes, map);
     if inode.file_type() == FileType::RegularFile {
         contents.update_reader((&inode.file).take(limit))?;
     }
-    let attributes = Attributes {
-        atime: (0, 0),
-        mtime: (0, 0),
-        ..attributes
-    };
+    (attributes.atime, attributes.mtime) = Default::default();
     let contents = *contents.finalize().as_bytes();
     postcard::to_stdvec(&(path, inode.kind()?, attributes, contents)).map_err(io::Error::other)
 }

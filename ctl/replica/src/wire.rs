@@ -4,10 +4,10 @@
 use crate::digest::Digest;
 use crate::error::Error;
 use crate::error::Result;
+use pmig_sys::metadata::Attributes;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io;
 use std::io::BufReader;
 use std::io::Read;
@@ -29,17 +29,6 @@ pub(crate) enum Kind {
     Socket,
     CharacterDevice(u32, u32),
     BlockDevice(u32, u32),
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Attributes {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-    pub(crate) mode: u32,
-    /// Seconds and nanoseconds.
-    pub(crate) atime: (i64, u32),
-    pub(crate) mtime: (i64, u32),
-    pub(crate) xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -16,14 +16,12 @@ use nix::unistd::unlinkat;
 use nix::unistd::UnlinkatFlags;
 use pmig_host::workload::Ancestor;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::fs::Metadata;
-use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Precedes each change on disk. Tests crash here.
@@ -139,14 +137,14 @@ pub(crate) fn create(path: &Path, mode: u32) -> io::Result<()> {
     crash_point()?;
     let (parent, name) = open_parent(path)?;
     mkdirat(&parent, name, Mode::S_IRWXU)?;
-    open_directory(path)?.set_permissions(Permissions::from_mode(mode))?;
+    metadata::set_mode(open_directory(path)?, mode)?;
     parent.sync_all()
 }
 
 /// Creates a missing directory with this owner and mode.
 pub(crate) fn create_as(path: &Path, access: Ancestor) -> io::Result<()> {
     create(path, access.mode)?;
-    fchown(open_directory(path)?, Some(access.uid), Some(access.gid))
+    metadata::set_owner(open_directory(path)?, access.uid, access.gid)
 }
 
 /// Returns the owner and mode of `path`, if it exists.
@@ -182,9 +180,5 @@ pub(crate) fn create_parents_like(path: &Path, model: &Path) -> io::Result<()> {
     create_parents_like(parent, model)?;
     let model = open_directory(model)?.metadata()?;
     create(parent, model.mode())?;
-    fchown(
-        open_directory(parent)?,
-        Some(model.uid()),
-        Some(model.gid()),
-    )
+    metadata::set_owner(open_directory(parent)?, model.uid(), model.gid())
 }

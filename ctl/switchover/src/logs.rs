@@ -19,6 +19,7 @@ use pmig_host::workload::Ancestor;
 use pmig_host::workload::Workload;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use pmig_sys::setns;
 use pmig_sys::stored::Stored;
 use serde::Deserialize;
@@ -26,14 +27,11 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
 use std::fs::File;
-use std::fs::Permissions;
 use std::io;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::fchown;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -173,8 +171,7 @@ fn create(path: &Path, log: &Log) -> io::Result<()> {
         );
     }
     let file = disk::open(path, OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY)?;
-    fchown(&file, Some(uid), Some(gid))?;
-    file.set_permissions(Permissions::from_mode(log.mode & 0o666))?;
+    metadata::set_access(file, uid, gid, log.mode & 0o666)?;
     sync_directory(path)
 }
 

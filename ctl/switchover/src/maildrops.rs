@@ -15,17 +15,15 @@ use pmig_host::logs::Log;
 use pmig_host::workload::Ancestor;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use pmig_sys::setns;
 use std::fs;
 use std::fs::File;
 use std::fs::Metadata;
-use std::fs::Permissions;
 use std::io;
 use std::io::Read;
 use std::io::Seek;
-use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// The mode bit that postdrop(1) sets last.
@@ -132,12 +130,11 @@ impl Workloads {
             let directory = disk::open_directory(&maildrop.path)?;
             // The owner is logged as the sender, so root does not stand in for one whom this host lacks.
             let ((uid, gid), inherited) = (message.ids()?, directory.metadata()?);
-            fchown(
-                &file,
-                uid.or(Some(inherited.uid())),
-                gid.or(Some(inherited.gid())),
-            )?;
-            file.set_permissions(Permissions::from_mode(message.mode & 0o777))?;
+            let (uid, gid) = (
+                uid.unwrap_or(inherited.uid()),
+                gid.unwrap_or(inherited.gid()),
+            );
+            metadata::set_access(&file, uid, gid, message.mode & 0o777)?;
             file.sync_all()?;
             // The end of a visit must find all that is left here.
             self.locked(|| match self.resident(name)? {

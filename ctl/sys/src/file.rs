@@ -28,10 +28,12 @@ use rustix::io::ReadWriteFlags;
 use rustix::pipe::PipeFlags;
 use rustix::pipe::SpliceFlags;
 use std::ffi::CStr;
+use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::ptr;
 
 /// The result of `statx(2)`.
@@ -134,7 +136,7 @@ fn raw_statx(directory: i32, path: &CStr, flags: i32, mask: u32) -> io::Result<l
     check_errno(result.into()).map(|_| status)
 }
 
-fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
+pub(crate) fn statx(directory: i32, path: &CStr, flags: i32) -> io::Result<Status> {
     Ok(Status::from(&raw_statx(
         directory, path, flags, STATX_MASK,
     )?))
@@ -543,6 +545,20 @@ pub fn seek_content(file: BorrowedFd<'_>, offset: u64, hole: bool) -> io::Result
         Err(Errno::NXIO) => Ok(None),
         found => Ok(Some(found?)),
     }
+}
+
+/// Fills `buffer` from `offset`. What is beyond the end of the file reads as zeros.
+pub fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            length => filled += length?,
+        }
+    }
+    buffer[filled..].fill(0);
+    Ok(())
 }
 
 /// The restrictions and free space of a mount.

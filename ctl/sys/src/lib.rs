@@ -35,6 +35,7 @@ pub mod bpf;
 pub mod exit_watch;
 pub mod job;
 pub mod kernel;
+pub mod metadata;
 pub mod mqueue;
 pub mod pagemap;
 pub mod rtnetlink;
@@ -42,6 +43,7 @@ pub mod selinux;
 pub mod setns;
 pub mod spawn_stopped;
 pub mod stored;
+pub mod walk;
 
 pub mod command;
 pub mod lease_set;

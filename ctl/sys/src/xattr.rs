@@ -1,47 +1,71 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Extended attributes, including POSIX ACLs.
+//! Extended attributes, including POSIX ACLs. All functions follow symlinks.
 
-use rustix::buffer::spare_capacity;
-use rustix::fs::XattrFlags;
+use rustix::fs;
 use rustix::io::Errno;
+use rustix::path::Arg;
+use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::BorrowedFd;
 
-/// The kernel's limit on a name list and on a value (`XATTR_LIST_MAX`, `XATTR_SIZE_MAX`, include/uapi/linux/limits.h).
-const XATTR_MAX: usize = 65536;
-
-/// Returns the NUL-terminated attribute names of `path`, following symlinks. Empty if the file system has no extended
-/// attributes.
-pub fn names(path: &CStr) -> io::Result<Vec<u8>> {
-    let mut names = Vec::with_capacity(XATTR_MAX);
-    match rustix::fs::listxattr(path, spare_capacity(&mut names)) {
-        Ok(_) | Err(Errno::OPNOTSUPP) => Ok(names),
-        Err(errno) => Err(errno.into()),
+/// Calls `read` with a small buffer, and if need be with one of `XATTR_SIZE_MAX` (include/uapi/linux/limits.h).
+fn read_all(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
+    let with = |buffer: &mut [u8]| read(buffer).map(|length| buffer[..length].to_vec());
+    match with(&mut [0; 256]) {
+        Err(Errno::RANGE) => with(&mut vec![0; 65536]),
+        result => result,
     }
 }
 
-/// Returns the value of an attribute of `path`, following symlinks, or `None` if it does not exist.
-pub fn value(path: &CStr, name: &CStr) -> io::Result<Option<Vec<u8>>> {
-    let mut value = Vec::with_capacity(XATTR_MAX);
-    match rustix::fs::getxattr(path, name, spare_capacity(&mut value)) {
-        Ok(_) => Ok(Some(value)),
-        Err(Errno::NODATA) => Ok(None),
-        Err(errno) => Err(errno.into()),
+/// Returns the NUL-terminated attribute names of `path`. Empty if the file system has no extended attributes.
+pub fn names(path: impl Arg + Copy) -> io::Result<Vec<u8>> {
+    match read_all(|buffer| fs::listxattr(path, buffer)) {
+        Err(Errno::OPNOTSUPP) => Ok(Vec::new()),
+        names => Ok(names?),
     }
+}
+
+/// Returns the value of an attribute of `path`, or `None` if it does not exist.
+pub fn value(path: impl Arg + Copy, name: impl Arg + Copy) -> io::Result<Option<Vec<u8>>> {
+    match read_all(|buffer| fs::getxattr(path, name, buffer)) {
+        Err(Errno::NODATA) => Ok(None),
+        value => Ok(Some(value?)),
+    }
+}
+
+/// Returns the attributes of `path` whose name `is_wanted`.
+pub fn all(
+    path: impl Arg + Copy,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    let mut all = BTreeMap::new();
+    for name in names(path)?.split(|byte| *byte == 0) {
+        if !name.is_empty() && is_wanted(name) {
+            all.extend(value(path, name)?.map(|value| (name.to_vec(), value)));
+        }
+    }
+    Ok(all)
 }
 
 /// Sets an extended attribute of an open file.
 pub fn set(file: BorrowedFd<'_>, name: &CStr, value: &[u8]) -> io::Result<()> {
-    let flags = XattrFlags::empty();
-    Ok(rustix::fs::fsetxattr(file, name, value, flags)?)
+    Ok(fs::fsetxattr(file, name, value, fs::XattrFlags::empty())?)
 }
 
-/// Sets an attribute of `path` to a value with these `XATTR_*` flags, or removes it. Follows symlinks.
-pub fn change(path: &CStr, name: &CStr, value: Option<(&[u8], i32)>) -> io::Result<()> {
-    let Some((bytes, flags)) = value else {
-        return Ok(rustix::fs::removexattr(path, name)?);
-    };
-    let flags = XattrFlags::from_bits_retain(flags as u32);
-    Ok(rustix::fs::setxattr(path, name, bytes, flags)?)
+/// Sets an attribute of `path` to a value with these `XATTR_*` flags, or removes it.
+pub fn change(
+    path: impl Arg + Copy,
+    name: impl Arg + Copy,
+    value: Option<(&[u8], i32)>,
+) -> io::Result<()> {
+    Ok(match value {
+        Some((bytes, flags)) => fs::setxattr(
+            path,
+            name,
+            bytes,
+            fs::XattrFlags::from_bits_retain(flags as u32),
+        ),
+        None => fs::removexattr(path, name),
+    }?)
 }

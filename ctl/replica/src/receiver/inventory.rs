@@ -13,7 +13,6 @@ use crate::error::FileError;
 use crate::error::Result;
 use crate::inode;
 use crate::inode::Inode;
-use crate::wire::Attributes;
 use crate::wire::Channel;
 use crate::wire::Kind;
 use crate::wire::Reply;
@@ -121,7 +120,11 @@ impl Inventory<'_, '_> {
             // The removal of a hard link may yet change its mtime.
             digest::UNKNOWN
         } else {
-            Attributes::capture(inode)?.digest(attributes::flags(inode)?, &self.key)?
+            attributes::digest(
+                &attributes::capture(inode)?,
+                attributes::flags(inode)?,
+                &self.key,
+            )?
         };
         self.send_entry(
             parent,

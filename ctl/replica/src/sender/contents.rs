@@ -20,7 +20,6 @@ use crate::tracking::fanotify::Scope;
 use crate::tracking::polled::Polled;
 use crate::tracking::ranges;
 use crate::tracking::ranges::Tracer;
-use crate::wire::Attributes;
 use crate::wire::Request;
 use rustix::fs::IFlags;
 use rustix::fs::OFlags;
@@ -167,14 +166,14 @@ impl Tree {
             )?;
             (self.model[node].body, self.buffer) = (Body::File(blocks), buffer);
         }
-        let mut attributes = Attributes::capture(&inode)?;
-        if let Some(id) = attributes.translate(&self.ids) {
+        let mut attributes = attributes::capture(&inode)?;
+        if let Some(id) = attributes::translate(&mut attributes, &self.ids) {
             let text = format!(
                 "its {id} is another account's on the destination: see `pmigctl doctor --peer`"
             );
             return Err(std::io::Error::other(text).into());
         }
-        let digest = attributes.digest(flags, &session.key)?;
+        let digest = attributes::digest(&attributes, flags, &session.key)?;
         // A write to the replica changes its mtime, and removes its capabilities.
         if digest != self.model[node].attributes || session.channel.traffic != traffic {
             send(self, session, &Request::SetAttributes(attributes), &[])?;

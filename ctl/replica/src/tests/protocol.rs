@@ -7,6 +7,7 @@ use crate::wire::*;
 use crate::Error;
 use crate::Receiver;
 use crate::Sender;
+use pmig_sys::metadata::Attributes;
 use rustix::fs::IFlags;
 use std::fs::File;
 use std::io::Cursor;
@@ -156,7 +157,7 @@ fn version_1_keeps_its_bytes() -> TestResult {
     let inode = Target::Inode {
         kind: Kind::File,
         size: 9,
-        attributes: attributes().digest(IFlags::NODUMP, &key)?,
+        attributes: crate::attributes::digest(&attributes(), IFlags::NODUMP, &key)?,
     };
     let mut replies = vec![Reply::Welcome { version: 1 }, Reply::Done];
     replies.extend(

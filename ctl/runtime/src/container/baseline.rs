@@ -5,32 +5,24 @@
 //! is as late as the start of the copy. Later mtimes are clamped in the archive, so the destination cannot take a file that
 //! was written while tar read it for the same.
 
-use nix::dir::Dir;
-use nix::errno::Errno;
-use nix::fcntl::AtFlags;
-use nix::fcntl::OFlag;
-use nix::sys::stat::fstatat;
-use nix::sys::stat::Mode;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
+use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::walk::Walk;
 use pmig_sys::xattr;
 use std::collections::HashMap;
-use std::ffi::CStr;
-use std::ffi::CString;
 use std::fs::File;
-use std::fs::Metadata;
 use std::io;
 use std::io::BufRead;
 use std::io::BufReader;
 use std::io::Seek;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Seconds before the start of the copy that count as after it: timestamps are coarse, and a write sets them first.
 const MARGIN: i64 = 2;
-const DIRECTORY: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_CLOEXEC);
 
 /// The inode number and file type of each path, as the container sees it.
 type Inodes = HashMap<Vec<u8>, (u64, u32)>;
@@ -70,15 +62,15 @@ impl std::fmt::Debug for Baseline {
 
 impl Baseline {
     /// Compares the entry at `path`, which has this `status` now.
-    pub fn change(&self, path: &[u8], status: &Metadata) -> Change {
+    pub fn change(&self, path: &[u8], status: &Status) -> Change {
         let Some(&(inode, kind)) = self.sent.get(path) else {
             return Change::Updated;
         };
         // The destination's copy has an mtime of at most `start`, so only a later one tells the two apart.
-        let is_written = (status.mtime(), status.mtime_nsec()) > (self.start, 0);
-        match status.mode() & libc::S_IFMT {
+        let is_written = (status.mtime_seconds, status.mtime_nanoseconds) > (self.start, 0);
+        match status.kind() {
             now if now != kind => Change::Replaced,
-            _ if inode == status.ino() && !is_written && status.ctime() < self.start => {
+            _ if inode == status.inode && !is_written && status.ctime_seconds < self.start => {
                 Change::None
             }
             libc::S_IFDIR => Change::Updated,
@@ -89,7 +81,7 @@ impl Baseline {
 
     /// Fails if the directory `path`, which the caller reaches as `directory`, has lost an extended attribute since the start
     /// of the copy. The destination would keep that.
-    pub fn require_xattrs(&self, path: &[u8], directory: &CStr) -> io::Result<()> {
+    pub fn require_xattrs(&self, path: &[u8], directory: &Path) -> io::Result<()> {
         let Some(before) = self.xattrs.get(path) else {
             return Ok(());
         };
@@ -130,10 +122,9 @@ impl PendingBaseline {
     /// Lists the root directory `root`, which is `prefix` in the archive.
     pub(crate) fn new(root: &Path, prefix: Vec<u8>, index: File) -> io::Result<Self> {
         let start = clock_gettime(ClockId::CLOCK_REALTIME)?.tv_sec() - MARGIN;
-        let top = Dir::open(root, DIRECTORY, Mode::empty())?;
         // Writeback write-protects mapped pages, so that the next write to each sets the mtime.
-        nix::unistd::syncfs(&top)?;
-        let (before, xattrs) = list(top)?;
+        nix::unistd::syncfs(File::open(root)?)?;
+        let (before, xattrs) = list(root)?;
         Ok(Self {
             start,
             before,
@@ -177,52 +168,26 @@ impl PendingBaseline {
 }
 
 /// Lists a tree that changes meanwhile. What it misses is sent again.
-fn list(top: Dir) -> io::Result<(Inodes, Xattrs)> {
-    let mut xattrs = Xattrs::new();
-    let mut enter = |path: Vec<u8>, mut directory: Dir| {
-        let mut listed = xattr::names(&CString::new(procfs::path::own_fd(directory.as_raw_fd()))?)?;
-        if !listed.is_empty() {
-            listed.shrink_to_fit();
-            let key = if path.is_empty() {
-                b"/".to_vec()
-            } else {
-                path.clone()
-            };
-            xattrs.insert(key, listed);
-        }
-        let names = directory
-            .iter()
-            .map(|entry| entry.map(|entry| entry.file_name().to_owned()));
-        let names: Vec<CString> = names.collect::<Result<_, _>>()?;
-        io::Result::Ok((path, directory, names))
-    };
-    let (mut all, mut stack) = (Inodes::new(), vec![enter(Vec::new(), top)?]);
-    while let Some((path, directory, names)) = stack.last_mut() {
-        let Some(name) = names.pop() else {
-            stack.pop();
+fn list(root: &Path) -> io::Result<(Inodes, Xattrs)> {
+    // The final slash follows a symlink.
+    let (mut walk, mut all, mut xattrs) = (
+        Walk::new(&root.join(""), b"/")?,
+        Inodes::new(),
+        Xattrs::new(),
+    );
+    while let Some(mut entry) = walk.advance()? {
+        let Some(status) = entry.status().unless_gone()? else {
             continue;
         };
-        let status = match fstatat(&*directory, &*name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-            _ if matches!(name.to_bytes(), b"." | b"..") => continue,
-            Err(Errno::ENOENT) => continue,
-            status => status?,
-        };
-        let (path, kind) = (
-            [path, &b"/"[..], name.to_bytes()].concat(),
-            status.st_mode & libc::S_IFMT,
-        );
-        all.insert(path.clone(), (status.st_ino, kind));
-        if kind == libc::S_IFDIR {
-            match Dir::openat(
-                &*directory,
-                &*name,
-                DIRECTORY | OFlag::O_NOFOLLOW,
-                Mode::empty(),
-            ) {
-                Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {}
-                inside => stack.push(enter(path, inside?)?),
-            }
+        if status.kind() == libc::S_IFDIR {
+            let Some(handle) = entry.pin().unless_gone()? else {
+                continue;
+            };
+            let names = xattr::names(&procfs::path::own_fd(handle.as_raw_fd()))?;
+            xattrs.extend((!names.is_empty()).then(|| (entry.path.clone(), names)));
+            walk.enter(&entry)?;
         }
+        all.insert(entry.path, (status.inode, status.kind()));
     }
     Ok((all, xattrs))
 }
@@ -251,16 +216,16 @@ fn unescape(mut line: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::ffi::OsStrExt;
+    use std::os::fd::AsFd;
 
     #[test]
     fn a_changed_file_with_the_clamped_mtime_is_replaced() -> io::Result<()> {
         let file = tempfile::tempfile()?;
         file.set_modified(std::time::UNIX_EPOCH)?;
-        let status = file.metadata()?;
+        let status = pmig_sys::file::status_of(file.as_fd())?;
         let baseline = Baseline {
             start: 0,
-            sent: [(b"/file".to_vec(), (status.ino(), libc::S_IFREG))].into(),
+            sent: [(b"/file".to_vec(), (status.inode, libc::S_IFREG))].into(),
             xattrs: Xattrs::new(),
         };
         assert_eq!(baseline.change(b"/file", &status), Change::Replaced);
@@ -270,9 +235,9 @@ mod tests {
     #[test]
     fn a_removed_attribute_of_a_directory_fails_the_copy() -> io::Result<()> {
         let root = tempfile::tempdir()?;
-        let name = CString::new(root.path().as_os_str().as_bytes())?;
+        let name = root.path().to_owned();
         xattr::change(&name, c"user.note", Some((&b"1"[..], 0)))?;
-        let (sent, xattrs) = list(Dir::open(root.path(), DIRECTORY, Mode::empty())?)?;
+        let (sent, xattrs) = list(root.path())?;
         let baseline = Baseline {
             start: 0,
             sent,

@@ -31,6 +31,7 @@ use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::values;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::names;
+use pmig_sys::walk::Walk;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
@@ -40,7 +41,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -141,19 +141,19 @@ impl Overlay {
 }
 
 fn is_small(layer: &Path) -> io::Result<bool> {
-    let (mut pending, mut entries, mut bytes) = (vec![layer.to_owned()], 0, 0);
-    while let Some(directory) = pending.pop() {
-        for entry in fs::read_dir(directory).unless_gone()?.into_iter().flatten() {
-            let entry = entry?;
-            let Some(status) = entry.metadata().unless_gone()? else {
-                continue;
-            };
-            (entries, bytes) = (entries + 1, bytes + status.blocks() * 512);
-            if entries > MAX_SMALL_ENTRIES || bytes > MAX_SMALL_BYTES {
-                return Ok(false);
-            }
-            pending.extend(status.is_dir().then(|| entry.path()));
+    let (mut walk, mut entries, mut bytes) = (Walk::new(&layer.join(""), b"")?, 0, 0);
+    while let Some(entry) = walk.advance()? {
+        if !entry.path.is_empty() {
+            entries += 1;
+            bytes += entry
+                .status()
+                .unless_gone()?
+                .map_or(0, |status| status.allocated);
         }
+        if entries > MAX_SMALL_ENTRIES || bytes > MAX_SMALL_BYTES {
+            return Ok(false);
+        }
+        walk.enter(&entry)?;
     }
     Ok(true)
 }

@@ -223,7 +223,8 @@ mod tests {
             (b"one/file", Change::Replaced),
             (b"three/file", Change::Updated),
         ] {
-            let status = fs::symlink_metadata(at(name))?;
+            let path = std::ffi::CString::new(at(name).as_os_str().as_bytes())?;
+            let status = pmig_sys::file::status_of_path(&path, false)?;
             assert_eq!(
                 baseline.change(&[b"/", name].concat(), &status),
                 change,

@@ -9,11 +9,7 @@ use crate::image::mounts::is_whiteout;
 use crate::image::ranges;
 use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
-use nix::fcntl::AT_FDCWD;
-use nix::sys::stat::utimensat;
 use nix::sys::stat::Mode;
-use nix::sys::stat::UtimensatFlags;
-use nix::sys::time::TimeSpec;
 use nix::unistd;
 use nix::unistd::geteuid;
 use pmig_checkpoint::format::windows;
@@ -22,26 +18,23 @@ use pmig_checkpoint::reader::Checkpoint;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
+use pmig_sys::metadata;
+use pmig_sys::metadata::Time;
 use pmig_sys::procfs;
-use pmig_sys::xattr;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
-use std::ffi::CString;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
-use std::fs::Permissions;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::lchown;
 use std::os::unix::fs::symlink;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -76,7 +69,7 @@ struct Entry<'a> {
     mode: u32,
     uid: u32,
     gid: u32,
-    mtime: TimeSpec,
+    mtime: Option<Time>,
 }
 
 /// Builds an [`Entry`] from records that name these fields alike.
@@ -87,10 +80,7 @@ macro_rules! entry {
             mode: $inode.mode.get(),
             uid: $owner.uid.get(),
             gid: $owner.gid.get(),
-            mtime: TimeSpec::new(
-                $inode.mtime_seconds.get(),
-                $inode.mtime_nanoseconds.get().into(),
-            ),
+            mtime: Some(($inode.mtime_seconds.get(), $inode.mtime_nanoseconds.get())),
         }
     };
 }
@@ -120,7 +110,7 @@ fn entries(tree: &Tree) -> BTreeMap<Vec<u8>, Entry<'_>> {
             mode: record.mode.get(),
             uid: record.uid.get(),
             gid: record.gid.get(),
-            mtime: TimeSpec::UTIME_OMIT,
+            mtime: None,
         };
         all.insert(below_files(&ancestor.path), entry);
     }
@@ -215,7 +205,7 @@ impl Extraction<'_> {
         for (name, value) in self.tree.attributes_of(saved.id()) {
             // Others, such as file capabilities, grant privileges.
             if name.starts_with(b"user.") || name == b"system.posix_acl_access" {
-                xattr::set(file.as_fd(), &CString::new(name)?, value)?;
+                metadata::set_xattr(file.as_fd(), name, value)?;
             }
         }
         Ok(())
@@ -229,19 +219,17 @@ impl Extraction<'_> {
             // No checkpoint makes a set-user-ID program.
             Kind::File(..) | Kind::Fifo => Some(0o777),
         };
-        let path = self.resolve(path);
-        if let Some(mask) = mask {
-            fs::set_permissions(&path, Permissions::from_mode(entry.mode & mask))?;
-        }
-        utimensat(
-            AT_FDCWD,
-            &path,
-            &TimeSpec::UTIME_OMIT,
-            &entry.mtime,
-            UtimensatFlags::NoFollowSymlink,
-        )?;
+        let flags = libc::O_PATH | libc::O_NOFOLLOW;
+        let file = File::options()
+            .read(true)
+            .custom_flags(flags)
+            .open(self.resolve(path))?;
+        mask.map_or(Ok(()), |mask| metadata::set_mode(&file, entry.mode & mask))?;
+        entry
+            .mtime
+            .map_or(Ok(()), |mtime| metadata::set_times(&file, None, mtime))?;
         if geteuid().is_root() {
-            lchown(&path, Some(entry.uid), Some(entry.gid))?;
+            metadata::set_owner(&file, entry.uid, entry.gid)?;
         }
         Ok(())
     }

@@ -3,12 +3,11 @@
 
 use crate::image::file::OpenFile;
 use crate::image::ranges;
-use nix::sys::stat::futimens;
-use nix::sys::time::TimeSpec;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_host::paths::path_of;
+use pmig_sys::metadata;
 use std::fs::File;
 use std::io;
 use std::io::Write;
@@ -100,12 +99,9 @@ impl Rewind {
     fn cut(&self) -> io::Result<()> {
         let saved = &self.saved.file;
         self.file.set_len(saved.size.get())?;
-        let mtime = TimeSpec::new(
-            saved.mtime_seconds.get(),
-            saved.mtime_nanoseconds.get().into(),
-        );
+        let mtime = (saved.mtime_seconds.get(), saved.mtime_nanoseconds.get());
         // Only its owner may.
-        let _ = futimens(&self.file, &TimeSpec::UTIME_OMIT, &mtime);
+        let _ = metadata::set_times(&self.file, None, mtime);
         Ok(())
     }
 }

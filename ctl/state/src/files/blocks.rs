@@ -21,7 +21,6 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
 
 /// Number of digests per record.
 const PER_RECORD: usize = 1024;
@@ -173,19 +172,7 @@ pub(crate) fn read<'a>(
 ) -> io::Result<&'a [u8]> {
     let length = usize::try_from(span.end - span.start).unwrap_or(buffer.len());
     let block = buffer.get_mut(..length).unwrap_or_default();
-    let mut done = 0;
-    while done < block.len() {
-        let rest = block.get_mut(done..).unwrap_or_default();
-        match file.read_at(rest, span.start + done as u64) {
-            Ok(0) => {
-                rest.fill(0);
-                break;
-            }
-            Ok(count) => done += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
+    file::read_padded(file, block, span.start)?;
     Ok(block)
 }
 
@@ -203,6 +190,7 @@ pub(crate) fn digests(file: &File, size: u64) -> io::Result<Digests> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::FileExt;
 
     #[test]
     fn requests_round_trip() {

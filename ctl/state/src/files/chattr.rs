@@ -8,10 +8,9 @@ use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use pmig_sys::procfs;
-use rustix::fs::ioctl_getflags;
 use rustix::fs::IFlags;
-use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -21,15 +20,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// A file with `+i` or `+a` is not copied at all.
-const LETTERS: [(IFlags, char); 7] = [
-    (IFlags::NOATIME, 'A'),
-    (IFlags::NOCOW, 'C'),
-    (IFlags::DIRSYNC, 'D'),
-    (IFlags::SYNC, 'S'),
-    (IFlags::COMPRESSED, 'c'),
-    (IFlags::NODUMP, 'd'),
-    (IFlags::JOURNALING, 'j'),
-];
+const LETTERS: &str = "ACDScdj";
 
 /// Returns a note if anything that may be copied has such flags. The caller must be in the tree's mount namespace.
 pub fn lost_flags(tree: &Tree) -> Option<Found> {
@@ -74,20 +65,13 @@ fn letters(path: &Path, may_open: bool) -> io::Result<String> {
         IFlags::from_bits_retain(status.attributes as u32) & (IFlags::COMPRESSED | IFlags::NODUMP);
     if may_open && matches!(status.kind(), libc::S_IFREG | libc::S_IFDIR) {
         let link = procfs::path::own_fd(handle.as_raw_fd());
-        match ioctl_getflags(
-            File::options()
-                .read(true)
-                .custom_flags(libc::O_NONBLOCK)
-                .open(link)?,
-        ) {
-            Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {}
-            all => flags = all?,
-        }
+        let file = File::options()
+            .read(true)
+            .custom_flags(libc::O_NONBLOCK)
+            .open(link)?;
+        flags |= metadata::flags(file)?;
     }
-    Ok(LETTERS
-        .into_iter()
-        .filter_map(|(flag, letter)| flags.contains(flag).then_some(letter))
-        .collect())
+    Ok(metadata::letters(flags, LETTERS))
 }
 
 #[cfg(test)]
@@ -108,7 +92,7 @@ mod tests {
         let file = File::open(path)?;
         rustix::fs::ioctl_setflags(
             &file,
-            ioctl_getflags(&file)? | IFlags::NODUMP | IFlags::NOATIME,
+            metadata::flags(&file)? | IFlags::NODUMP | IFlags::NOATIME,
         )?;
         let note = lost_flags(&tree).expect("a note");
         assert_eq!(note.obstacle.code, "chattr-lost");

@@ -5,27 +5,20 @@ use crate::image::mounts::is_whiteout;
 use crate::image::mounts::Node;
 use nix::dir::Dir;
 use nix::errno::Errno;
+use nix::fcntl::openat;
 use nix::fcntl::readlinkat;
-use nix::fcntl::AtFlags;
 use nix::fcntl::OFlag;
-use nix::sys::stat::fchmodat;
-use nix::sys::stat::fstatat;
+use nix::sys::stat::fstat;
 use nix::sys::stat::mkdirat;
 use nix::sys::stat::mknodat;
-use nix::sys::stat::utimensat;
-use nix::sys::stat::FchmodatFlags;
 use nix::sys::stat::Mode;
 use nix::sys::stat::SFlag;
-use nix::sys::stat::UtimensatFlags;
-use nix::sys::time::TimeSpec;
-use nix::unistd::fchownat;
 use nix::unistd::symlinkat;
 use nix::unistd::unlinkat;
-use nix::unistd::Gid;
-use nix::unistd::Uid;
 use nix::unistd::UnlinkatFlags;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
+use pmig_sys::metadata::Attributes;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
@@ -100,27 +93,23 @@ pub(crate) fn make_node(one: &Node) -> io::Result<()> {
             mknodat(directory, name, kind, Mode::S_IRUSR, node.special.get())
         }
     };
-    match made {
-        // The root of the mount, or an existing node. The type must match, or root could follow a symlink.
-        Err(Errno::EEXIST) => {
-            let found = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-            if found.st_mode & libc::S_IFMT != kind {
-                return Err(Errno::EEXIST.into());
-            }
-        }
-        made => made?,
+    // It may be the root of the mount, or an existing node.
+    if made != Err(Errno::EEXIST) {
+        made?;
     }
-    let owner = Some(Uid::from_raw(node.uid.get()));
-    let group = Some(Gid::from_raw(node.gid.get()));
-    fchownat(directory, name, owner, group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    if kind != libc::S_IFLNK {
-        let mode = Mode::from_bits_truncate(mode & 0o7777);
-        fchmodat(directory, name, mode, FchmodatFlags::FollowSymlink)?;
+    let how = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let handle = openat(directory, name, how, Mode::empty())?;
+    if fstat(&handle)?.st_mode & libc::S_IFMT != kind {
+        return Err(Errno::EEXIST.into());
     }
-    let time = TimeSpec::new(
-        node.mtime_seconds.get(),
-        node.mtime_nanoseconds.get().into(),
-    );
-    let stay = UtimensatFlags::NoFollowSymlink;
-    Ok(utimensat(directory, name, &time, &time, stay)?)
+    let mtime = (node.mtime_seconds.get(), node.mtime_nanoseconds.get());
+    let attributes = Attributes {
+        uid: node.uid.get(),
+        gid: node.gid.get(),
+        mode,
+        atime: mtime,
+        mtime,
+        ..Attributes::default()
+    };
+    attributes.apply(handle)
 }

@@ -30,6 +30,7 @@ use pmig_host::paths::split;
 use pmig_host::symlinks::Parent;
 use pmig_proto::MigrationId;
 use pmig_sys::file;
+use pmig_sys::metadata;
 use pmig_wire::file::open;
 use pmig_wire::ghost_files::CONTENTS_REPLACES;
 use std::cell::LazyCell;
@@ -39,7 +40,6 @@ use std::collections::HashSet;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::fs::OpenOptions;
-use std::fs::Permissions;
 use std::io;
 use std::io::Read;
 use std::io::Seek;
@@ -48,7 +48,6 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// A staged copy of a file.
@@ -467,9 +466,8 @@ fn make_directory(way: &AncestorDirectory) -> io::Result<()> {
         .read(true)
         .custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW)
         .open(path)?;
-    let own = &way.directory;
-    fchown(&made, Some(own.uid.get()), Some(own.gid.get()))?;
-    made.set_permissions(Permissions::from_mode(own.mode.get() & 0o7777))
+    let record = &way.directory;
+    metadata::set_access(made, record.uid.get(), record.gid.get(), record.mode.get())
 }
 
 /// Creates the temporary file and seeds it from the existing one.
@@ -522,7 +520,9 @@ mod tests {
     use pmig_wire::ghost_files::CONTENTS_OFFERED;
     use pmig_wire::ghost_files::CONTENTS_YIELDS;
     use std::fs;
+    use std::fs::Permissions;
     use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::PermissionsExt;
     use std::path::PathBuf;
     use zerocopy::FromZeros;
 

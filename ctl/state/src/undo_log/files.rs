@@ -12,6 +12,7 @@ use pmig_host::symlinks::Parent;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -20,12 +21,9 @@ use std::ffi::CString;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::OpenOptions;
-use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::fchown;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::PermissionsExt;
 
 /// The identity and version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -244,6 +242,5 @@ fn update(path: &[u8], (mode, uid, gid): Access) -> io::Result<()> {
         .read(true)
         .custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW)
         .open(parent.reach(path))?;
-    fchown(&directory, Some(uid), Some(gid))?;
-    directory.set_permissions(Permissions::from_mode(mode & 0o7777))
+    metadata::set_access(directory, uid, gid, mode)
 }

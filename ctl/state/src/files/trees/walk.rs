@@ -1,26 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Walks a directory tree without following symlinks or crossing mount points. Each entry is opened relative to its
-//! directory, because the owner may swap a directory for a symlink meanwhile.
+//! Walks a copied tree without crossing mount points, and says of each entry why it cannot be copied.
 
 use crate::files::manifest::SPECIAL;
-use nix::errno::Errno;
-use nix::fcntl::openat;
-use nix::fcntl::OFlag;
-use nix::sys::stat::Mode;
+use pmig_host::paths::split;
 use pmig_host::symlinks::Parent;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
-use pmig_sys::file;
 use pmig_sys::file::Status;
-use pmig_sys::procfs;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::walk::Walk;
 use std::collections::HashSet;
-use std::fs;
 use std::io;
-use std::io::ErrorKind;
-use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 /// The longest path that leaves room for the name of a staged file.
@@ -67,75 +58,41 @@ pub(super) fn walk_with_reserved(
         })
     };
     let mut entered = Vec::new();
-    let first = match Parent::of(root) {
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        parent => {
-            let parent = parent?;
-            let (directory, name) = parent.entry(root);
-            open(directory, name, root.to_vec(), true)?
-        }
+    let Some(parent) = Parent::of(root).unless_gone()? else {
+        return Ok(entered);
     };
-    let mut next = first.filter(|entry| entry.status.kind() == libc::S_IFDIR);
-    // The directories from the root down to the current one.
-    let mut stack: Vec<(Vec<u8>, Arc<OwnedFd>, fs::ReadDir)> = Vec::new();
-    loop {
-        if let Some(entry) = next.take().filter(|entry| !known.contains(&entry.path)) {
-            if entry.status.kind() == libc::S_IFDIR && entry.skipped.is_none() {
-                let names = match fs::read_dir(procfs::path::own_fd(entry.handle.as_raw_fd())) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                    names => names?,
-                };
-                entered.push(entry.path.clone());
-                stack.push((entry.path.clone(), entry.handle.clone(), names));
-            }
-            visit(entry)?;
-        }
-        let Some((path, directory, names)) = stack.last_mut() else {
-            return Ok(entered);
-        };
-        let Some(found) = names.next() else {
-            stack.pop();
+    let mut walk = Walk::new(&parent.reach(root), root)?;
+    while let Some(mut entry) = walk.advance()? {
+        let Some(handle) = entry.pin().unless_gone()? else {
             continue;
         };
-        let name = found?.file_name();
-        let path = [path.as_slice(), b"/", name.as_bytes()].concat();
-        next = open(directory.as_fd(), name.as_bytes(), path, false)?;
-        if let Some(entry) = &mut next {
-            if name.as_bytes().starts_with(b".pmig-") {
-                entry.skipped = Some(RESERVED);
-            } else if is_foreign(&entry.status) {
-                entry.skipped = Some("it has another owner or group");
+        let (status, is_root) = (entry.status()?, entry.path == root);
+        let is_directory = status.kind() == libc::S_IFDIR;
+        if known.contains(&entry.path) || is_root && !is_directory {
+            continue;
+        }
+        let is_reserved = split(&entry.path).is_some_and(|(_, name)| name.starts_with(b".pmig-"));
+        let skipped = match status.kind() {
+            _ if is_reserved && !is_root => Some(RESERVED),
+            _ if is_foreign(&status) && !is_root => Some("it has another owner or group"),
+            _ if status.is_mount() && !is_root => Some("a mount point"),
+            _ if entry.path.len() > MAX_PATH => Some("its path is too long"),
+            libc::S_IFREG if status.attributes & SPECIAL != 0 => {
+                Some("immutable, append-only, encrypted or under fs-verity")
             }
+            libc::S_IFREG | libc::S_IFDIR | libc::S_IFLNK => None,
+            _ => Some("a socket, FIFO or device"),
+        };
+        if is_directory && skipped.is_none() {
+            walk.enter(&entry)?;
+            entered.push(entry.path.clone());
         }
+        visit(Entry {
+            path: entry.path,
+            status,
+            handle,
+            skipped,
+        })?;
     }
-}
-
-fn open(
-    directory: impl AsFd,
-    name: &[u8],
-    path: Vec<u8>,
-    is_root: bool,
-) -> io::Result<Option<Entry>> {
-    let how = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let handle = match openat(directory, name, how, Mode::empty()) {
-        Err(Errno::ENOENT) => return Ok(None),
-        handle => handle?,
-    };
-    // Without `AT_STATX_FORCE_SYNC`, which would wait for the server of a network file system that is mounted here.
-    let status = file::status_of_cached(handle.as_fd())?;
-    let skipped = match status.kind() {
-        _ if status.is_mount() && !is_root => Some("a mount point"),
-        _ if path.len() > MAX_PATH => Some("its path is too long"),
-        libc::S_IFREG if status.attributes & SPECIAL != 0 => {
-            Some("immutable, append-only, encrypted or under fs-verity")
-        }
-        libc::S_IFREG | libc::S_IFDIR | libc::S_IFLNK => None,
-        _ => Some("a socket, FIFO or device"),
-    };
-    Ok(Some(Entry {
-        path,
-        status,
-        handle: Arc::new(handle),
-        skipped,
-    }))
+    Ok(entered)
 }

@@ -21,7 +21,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
-use std::ffi::CStr;
 use std::ffi::CString;
 use std::fs;
 use std::io;
@@ -208,22 +207,15 @@ fn setting(path: &Path, is_meant: &dyn Fn(&str) -> bool) -> io::Result<Option<(S
 
 /// Reads the extended attributes that hold one line of text, as systemd sets them.
 fn attributes(directory: &Path) -> io::Result<Vec<(String, String)>> {
-    let path = CString::new(directory.as_os_str().as_bytes())?;
-    let names = xattr::names(&path)?;
     let mut found = Vec::new();
-    for name in names.split_inclusive(|byte| *byte == 0) {
-        let Some(name) = CStr::from_bytes_with_nul(name).ok() else {
-            continue;
-        };
-        let Some(text) = name.to_str().ok().filter(|text| is_setting(text)) else {
-            continue;
-        };
-        let value = xattr::value(&path, name)?.unwrap_or_default();
+    for (name, value) in xattr::all(directory, |name| {
+        std::str::from_utf8(name).is_ok_and(is_setting)
+    })? {
         let value = String::from_utf8(value).ok();
         let is_line =
             |value: &String| value.len() <= MAX_XATTR_VALUE && !value.contains(char::is_control);
         if let Some(value) = value.filter(is_line) {
-            found.push((text.to_owned(), value));
+            found.push((String::from_utf8_lossy(&name).into_owned(), value));
         }
     }
     Ok(found)

@@ -14,19 +14,17 @@ use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use std::fs;
 use std::fs::File;
-use std::fs::Permissions;
 use std::io;
 use std::io::ErrorKind;
 use std::io::Write;
-use std::os::unix::fs::fchown;
 use std::os::unix::fs::lchown;
 use std::os::unix::fs::symlink;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Creates the missing logs. The calling thread must see the mounts of the processes.
@@ -144,6 +142,5 @@ fn regular(path: &Path, ownership: Ownership, text: &str) -> io::Result<()> {
 }
 
 fn set_ownership(file: &File, Ownership { uid, gid, mode }: Ownership) -> io::Result<()> {
-    fchown(file, Some(uid), Some(gid))?;
-    file.set_permissions(Permissions::from_mode(mode))
+    metadata::set_access(file, uid, gid, mode)
 }

@@ -3,6 +3,7 @@
 
 use crate::error::io;
 use crate::error::CaptureError;
+use crate::files::blocks;
 use crate::files::credentials::assume_user;
 use crate::files::held;
 use crate::files::held::open_again;
@@ -265,19 +266,6 @@ fn content(tree: &Tree, of: &OpenFile, file: File) -> Result<Content, CaptureErr
 
 /// Returns the data extents of a file.
 fn parts(of: &OpenFile, file: &File) -> Result<Vec<Range<u64>>, CaptureError> {
-    let seek = |offset, hole| {
-        let what = format!("find the data extents of {}", of.display());
-        file::seek_content(file.as_fd(), offset, hole).map_err(io(what))
-    };
-    let mut parts = Vec::new();
-    let mut offset = 0;
-    while let Some(start) = seek(offset, false)? {
-        let end = seek(start, true)?.unwrap_or(start);
-        if end <= start {
-            break;
-        }
-        parts.push(start..end);
-        offset = end;
-    }
-    Ok(parts)
+    let what = format!("find the data extents of {}", of.display());
+    blocks::parts(file, u64::MAX).map_err(io(what))
 }

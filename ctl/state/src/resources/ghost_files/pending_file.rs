@@ -10,21 +10,14 @@ use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
 use pmig_host::error::VesselError;
 use pmig_sys::file;
-use pmig_sys::xattr;
+use pmig_sys::metadata::Attributes;
 use pmig_wire::ghost_files::Contents;
 use pmig_wire::ghost_files::CONTENTS_OFFERED;
 use pmig_wire::PAGE_SIZE;
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::fs::File;
-use std::fs::FileTimes;
-use std::fs::Permissions;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::fchown;
-use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
-use std::time::SystemTime;
 
 pub(crate) const SEAL_WRITE: u32 = libc::F_SEAL_WRITE as u32;
 pub(crate) const SEAL_FUTURE_WRITE: u32 = 0x10;
@@ -38,47 +31,34 @@ pub(crate) struct PendingFile {
     /// Page size in bytes.
     page: u64,
     what: String,
-    mode: u32,
-    times: [(i64, u32); 2],
-    owner: (u32, u32),
-    attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    attributes: Attributes,
     seals: u32,
     is_copy: bool,
     /// Status flags, if a process gets this very open file. They are set last: `O_APPEND` and `O_DIRECT` would affect filling it.
     pub(crate) status_flags: Option<i32>,
 }
 
-/// Converts seconds, which may be negative, and nanoseconds to a `SystemTime`.
-pub(crate) fn time((seconds, nanoseconds): (i64, u32)) -> Option<SystemTime> {
-    let whole = Duration::from_secs(seconds.unsigned_abs());
-    let at = match seconds < 0 {
-        true => SystemTime::UNIX_EPOCH.checked_sub(whole)?,
-        false => SystemTime::UNIX_EPOCH.checked_add(whole)?,
-    };
-    at.checked_add(Duration::from_nanos(nanoseconds.into()))
-}
-
 impl PendingFile {
     pub(crate) fn new(file: File, tree: &Tree, of: &OpenFile, contents: &Contents) -> Self {
-        let record = &of.file;
+        let (record, xattrs) = (&of.file, tree.attributes_of(of.id()));
         Self {
             file,
             size: record.size.get(),
             page: tree.page_size_of(of.id()),
             what: of.display(),
-            mode: record.mode.get() & 0o7777,
-            times: [
-                (
+            attributes: Attributes {
+                uid: contents.uid.get(),
+                gid: contents.gid.get(),
+                mode: record.mode.get(),
+                atime: (
                     contents.atime_seconds.get(),
                     contents.atime_nanoseconds.get(),
                 ),
-                (record.mtime_seconds.get(), record.mtime_nanoseconds.get()),
-            ],
-            owner: (contents.uid.get(), contents.gid.get()),
-            attributes: tree
-                .attributes_of(of.id())
-                .map(|(name, value)| (name.to_vec(), value.to_vec()))
-                .collect(),
+                mtime: (record.mtime_seconds.get(), record.mtime_nanoseconds.get()),
+                xattrs: xattrs
+                    .map(|(name, value)| (name.to_vec(), value.to_vec()))
+                    .collect(),
+            },
             is_copy: contents.flags.get() & CONTENTS_OFFERED != 0,
             seals: contents.seals.get(),
             status_flags: None,
@@ -110,29 +90,8 @@ impl PendingFile {
             );
             result.map_err(|errno| self.failed("set the flags")(errno.into()))?;
         }
-        let (uid, gid) = self.owner;
-        let status = file::status_of(self.file.as_fd()).map_err(self.failed("read the owner"))?;
-        if (status.uid, status.gid) != (uid, gid) {
-            let owner = fchown(&self.file, Some(uid), Some(gid));
-            owner.map_err(self.failed("set the owner"))?;
-        }
-        let mode = Permissions::from_mode(self.mode);
-        let result = self.file.set_permissions(mode);
-        result.map_err(self.failed("set the mode"))?;
-        // Last, because an ACL changes the mode and `chown` clears file capabilities.
-        for (name, value) in &self.attributes {
-            let c_name = CString::new(name.as_slice()).unwrap_or_default();
-            let result = xattr::set(self.file.as_fd(), &c_name, value);
-            result.map_err(self.failed("set an extended attribute"))?;
-        }
-        let [accessed, modified] = self.times.map(time);
-        if let (Some(accessed), Some(modified)) = (accessed, modified) {
-            let times = FileTimes::new()
-                .set_accessed(accessed)
-                .set_modified(modified);
-            let result = self.file.set_times(times);
-            result.map_err(self.failed("set the times"))?;
-        }
+        let applied = self.attributes.apply(&self.file);
+        applied.map_err(self.failed("set the owner, mode, times or extended attributes"))?;
         let is_late = seals_late(self.seals);
         if !is_late {
             self.seal()?;

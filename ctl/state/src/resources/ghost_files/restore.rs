@@ -389,22 +389,8 @@ fn open_named(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::ghost_files::pending_file::time;
     use crate::resources::ghost_files::pending_file::SEAL_FUTURE_WRITE;
     use crate::resources::ghost_files::pending_file::SEAL_WRITE;
-    use std::time::Duration;
-    use std::time::SystemTime;
-
-    #[test]
-    fn times_before_the_epoch_are_times() {
-        let epoch = SystemTime::UNIX_EPOCH;
-        assert_eq!(time((0, 0)), Some(epoch));
-        assert_eq!(time((1, 5)), Some(epoch + Duration::new(1, 5)));
-        assert_eq!(
-            time((-2, 500_000_000)),
-            Some(epoch - Duration::new(1, 500_000_000))
-        );
-    }
 
     #[test]
     fn names_that_are_taken_are_changed() {

@@ -15,7 +15,6 @@ use pmig_sys::xattr;
 use pmig_wire::file::FileKind;
 use pmig_wire::filesync::MAX_ATTRIBUTE;
 use std::cell::LazyCell;
-use std::ffi::CString;
 
 /// Reads the extended attributes of all ghost files and offered files. In a survey, files may disappear meanwhile.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
@@ -48,23 +47,11 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
 
 fn read(of: &OpenFile, link: &str) -> std::io::Result<Vec<FileAttribute>> {
     let held = HeldFile::open(of, link)?;
-    let path = held.path();
-    let names = xattr::names(&path)?;
-    let mut attributes = Vec::new();
-    for name in names
-        .split(|byte| *byte == 0)
-        .filter(|name| belongs_to_file(name))
-    {
-        let c_name = CString::new(name).unwrap_or_default();
-        let Some(value) = xattr::value(&path, &c_name)? else {
-            continue;
-        };
-        let fits = name.len().saturating_add(value.len()) <= MAX_ATTRIBUTE;
-        attributes.push(FileAttribute {
-            file: of.id(),
-            name: name.to_vec(),
-            value: fits.then_some(value),
-        });
-    }
-    Ok(attributes)
+    let attribute = |(name, value): (Vec<u8>, Vec<u8>)| FileAttribute {
+        file: of.id(),
+        value: (name.len() + value.len() <= MAX_ATTRIBUTE).then_some(value),
+        name,
+    };
+    let all = xattr::all(&held.path(), belongs_to_file)?;
+    Ok(all.into_iter().map(attribute).collect())
 }

@@ -24,6 +24,8 @@ use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::id_ranges::IdRanges;
 use pmig_sys::procfs;
+use pmig_sys::walk;
+use pmig_sys::walk::Entry;
 use pmig_sys::xattr;
 use pmig_wire::mount::MountNode;
 use pmig_wire::mount::MountSource;
@@ -37,7 +39,6 @@ use std::io::ErrorKind;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use zerocopy::FromZeros;
@@ -149,6 +150,25 @@ fn is_gone(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
+/// Calls `visit` for the entries of the directory `root`, which the processes see at `point`, and enters those for which it says so.
+fn walk_below(
+    root: &Path,
+    point: &[u8],
+    mut visit: impl FnMut(&Entry) -> Result<bool, String>,
+) -> Result<(), String> {
+    let mut walk = walk::Walk::new(root, point).map_err(named(point))?;
+    while let Some(entry) = walk.advance().map_err(named(point))? {
+        if visit(&entry)? {
+            walk.enter(&entry).map_err(named(&entry.path))?;
+        }
+    }
+    Ok(())
+}
+
+fn named(path: &[u8]) -> impl Fn(Error) -> String + '_ {
+    move |error| format!("{error}: {}", path_of(path).display())
+}
+
 struct Walk<'a> {
     points: &'a HashSet<Vec<u8>>,
     open: &'a HashSet<(u64, u64)>,
@@ -164,34 +184,23 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// Walks a whole mount, parents first. The error says what cannot be recreated.
     fn all(&mut self, root: &[u8]) -> Result<(), String> {
-        let (mut paths, mut owner) = (vec![root.to_vec()], None);
-        while let Some(path) = paths.pop() {
-            let name = CString::new(path.clone()).unwrap_or_default();
-            let odd = |error: &Error| format!("{error}: {}", String::from_utf8_lossy(&path));
-            let mut status = match file::status_of_path(&name, false) {
-                Err(error) if is_gone(&error) => continue,
-                status => status.map_err(|error| odd(&error))?,
+        let mut owner = None;
+        walk_below(path_of(root), root, |entry| {
+            let path = &entry.path;
+            let mut status = match entry.status() {
+                Err(error) if is_gone(&error) => return Ok(false),
+                status => status.map_err(named(path))?,
             };
-            let is_point = path != root && self.points.contains(&path);
+            let is_point = path != root && self.points.contains(path);
             // The owner of what is mounted there may have no ID on this file system.
             let owner = *owner.get_or_insert((status.uid, status.gid));
             if is_point {
                 (status.uid, status.gid) = owner;
             }
-            self.one(&path, &status, is_point)?;
-            let is_covered = path != root && view::is_covered(&path);
-            if status.kind() == libc::S_IFDIR && !is_point && !is_covered {
-                let entries = match fs::read_dir(path_of(&path)) {
-                    Err(error) if is_gone(&error) => continue,
-                    entries => entries.map_err(|error| odd(&error))?,
-                };
-                for entry in entries {
-                    let entry = entry.map_err(|error| odd(&error))?;
-                    paths.push(entry.path().into_os_string().into_vec());
-                }
-            }
-        }
-        Ok(())
+            self.one(path, &status, is_point)?;
+            let is_covered = path != root && view::is_covered(path);
+            Ok(status.kind() == libc::S_IFDIR && !is_point && !is_covered)
+        })
     }
 
     /// Walks the upper layer of the overlay that thread `tid` has at `point`.
@@ -206,26 +215,24 @@ impl Walk<'_> {
 
     /// Walks `layer`, the upper layer of the overlay at `point`.
     fn changes(&mut self, point: &Path, layer: &Path) -> Result<(), String> {
-        let mut paths = vec![point.to_owned()];
-        while let Some(path) = paths.pop() {
-            let above = layer.join(path.strip_prefix(point).unwrap_or(&path));
-            let odd = |error: &Error| format!("{error}: {}", path.display());
-            let found = match above.symlink_metadata() {
-                Err(error) if is_gone(&error) => continue,
-                found => found.map_err(|error| odd(&error))?,
+        // The final slash follows a symlink.
+        walk_below(&layer.join(""), point.as_os_str().as_bytes(), |entry| {
+            let (name, path) = (&entry.path[..], path_of(&entry.path));
+            let above = layer.join(path.strip_prefix(point).unwrap_or(path));
+            let found = match entry.status() {
+                Err(error) if is_gone(&error) => return Ok(false),
+                found => found.map_err(named(name))?,
             };
-            let name = path.as_os_str().as_bytes();
-            self.require_own(name, found.uid(), found.gid())?;
-            let kind = found.mode() & libc::S_IFMT;
-            let is_gone_below = kind == libc::S_IFCHR && found.rdev() == 0;
-            let c_above = CString::new(above.as_os_str().as_bytes()).unwrap_or_default();
-            let value = |name| match xattr::value(&c_above, name) {
+            self.require_own(name, found.uid, found.gid)?;
+            let kind = found.kind();
+            let is_gone_below = kind == libc::S_IFCHR && found.special == 0;
+            let value = |key| match xattr::value(&above, key) {
                 // That was its target.
                 _ if kind == libc::S_IFLNK => Ok(None),
                 Err(error) if is_gone(&error) || error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
                     Ok(None)
                 }
-                value => value.map_err(|error| odd(&error)),
+                value => value.map_err(named(name)),
             };
             if value(c"trusted.overlay.redirect")?.is_some() {
                 return Err(format!(
@@ -247,58 +254,47 @@ impl Walk<'_> {
                 self.whiteout(name);
             }
             if is_gone_below || view::is_covered(name) {
-                continue;
+                return Ok(false);
             }
             let c_name = CString::new(name).unwrap_or_default();
             let status = match file::status_of_path(&c_name, false) {
-                Err(error) if is_gone(&error) => continue,
-                status => status.map_err(|error| odd(&error))?,
+                Err(error) if is_gone(&error) => return Ok(false),
+                status => status.map_err(named(name))?,
             };
             self.one(name, &status, is_point)?;
             // What a mount hides would be applied to that mount.
-            if kind == libc::S_IFDIR && !is_point {
-                let entries = fs::read_dir(&above).map_err(|error| odd(&error))?;
-                for entry in entries {
-                    paths.push(path.join(entry.map_err(|error| odd(&error))?.file_name()));
-                }
-            }
-        }
-        Ok(())
+            Ok(kind == libc::S_IFDIR && !is_point)
+        })
     }
 
     /// Walks the root file system for what has changed since the destination was sent its `baseline`.
     fn since(&mut self, baseline: &Baseline) -> Result<(), String> {
-        let (mut paths, mut seen, mut listed) =
-            (vec![b"/".to_vec()], HashSet::new(), HashSet::new());
-        while let Some(path) = paths.pop() {
+        let (mut seen, mut listed) = (HashSet::new(), HashSet::new());
+        walk_below(Path::new("/"), b"/", |entry| {
+            let path = &entry.path;
             seen.insert(path.clone());
-            if path != b"/" && (self.points.contains(&path) || view::is_covered(&path)) {
-                continue;
+            if path != b"/" && (self.points.contains(path) || view::is_covered(path)) {
+                return Ok(false);
             }
-            let odd = |error: Error| format!("{error}: {}", String::from_utf8_lossy(&path));
-            let found = fs::symlink_metadata(path_of(&path)).map_err(odd)?;
-            let change = baseline.change(&path, &found);
+            let status = entry.status().map_err(named(path))?;
+            let (change, is_directory) = (
+                baseline.change(path, &status),
+                status.kind() == libc::S_IFDIR,
+            );
             if change == Change::Replaced {
-                self.whiteout(&path);
+                self.whiteout(path);
             }
             if change != Change::None {
-                let name = CString::new(path.clone()).unwrap_or_default();
-                if found.is_dir() {
-                    baseline.require_xattrs(&path, &name).map_err(odd)?;
+                if is_directory {
+                    baseline
+                        .require_xattrs(path, path_of(path))
+                        .map_err(named(path))?;
                 }
-                self.one(
-                    &path,
-                    &file::status_of_path(&name, false).map_err(odd)?,
-                    false,
-                )?;
+                self.one(path, &status, false)?;
             }
-            if found.is_dir() {
-                for entry in fs::read_dir(path_of(&path)).map_err(odd)? {
-                    paths.push(entry.map_err(odd)?.path().into_os_string().into_vec());
-                }
-                listed.insert(path);
-            }
-        }
+            listed.extend(is_directory.then(|| path.clone()));
+            Ok(is_directory)
+        })?;
         let is_removed = |path: &&[u8]| {
             !seen.contains(*path) && split(path).is_some_and(|(parent, _)| listed.contains(parent))
         };

@@ -18,6 +18,7 @@ use nix::unistd::chroot;
 use nix::unistd::fchdir;
 use pmig_host::paths::path_of;
 use pmig_host::view;
+use pmig_sys::metadata;
 use pmig_sys::mount;
 use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;
@@ -130,8 +131,7 @@ pub(crate) fn make(lower: &[File]) -> io::Result<OwnedFd> {
         let directory = File::from(openat(&memory, name, OFlag::O_CLOEXEC, Mode::empty())?);
         if let Some(highest) = lower.first() {
             let status = highest.metadata()?;
-            std::os::unix::fs::fchown(&directory, Some(status.uid()), Some(status.gid()))?;
-            directory.set_permissions(status.permissions())?;
+            metadata::set_access(&directory, status.uid(), status.gid(), status.mode())?;
         }
         layers.push((key, directory));
     }

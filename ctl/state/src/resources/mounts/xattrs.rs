@@ -62,17 +62,13 @@ pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
     let (mut found, with_all) = (Vec::new(), paths(tree, false));
     for path in paths(tree, selinux::is_enabled()) {
         let read = with_node(path, |node| {
-            for name in xattr::names(node)?
-                .split(|byte| *byte == 0)
-                .filter(|name| belongs_to_file(name))
-                .filter(|name| with_all.contains(path) || *name == selinux::XATTR.to_bytes())
-            {
-                let name = CString::new(name)?;
-                found.extend(xattr::value(node, &name)?.map(|value| Xattr {
-                    path: path.to_vec(),
-                    name,
-                    value,
-                }));
+            let is_wanted = |name: &[u8]| {
+                belongs_to_file(name)
+                    && (with_all.contains(path) || name == selinux::XATTR.to_bytes())
+            };
+            for (name, value) in xattr::all(node, is_wanted)? {
+                let (path, name) = (path.to_vec(), CString::new(name)?);
+                found.push(Xattr { path, name, value });
             }
             Ok(())
         });
@@ -88,20 +84,16 @@ pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
 
 /// Removes those of the node at `path` that the source lacks. A directory of an image starts with the image's.
 fn remove_others(tree: &Tree, path: &[u8]) -> io::Result<()> {
-    let names = with_node(path, xattr::names)
-        .unless_gone()?
-        .unwrap_or_default();
-    for name in names
-        .split(|byte| *byte == 0)
-        .filter(|name| belongs_to_file(name))
-    {
-        let name = CString::new(name)?;
-        if !all(tree)
+    let is_kept = |name: &[u8]| {
+        all(tree)
             .iter()
-            .any(|kept| kept.path == path && kept.name == name)
-        {
-            tree.confined(|| with_node(path, |node| xattr::change(node, &name, None)))?;
-        }
+            .any(|kept| kept.path == path && kept.name.to_bytes() == name)
+    };
+    let others = with_node(path, |node| {
+        xattr::all(node, |name| belongs_to_file(name) && !is_kept(name))
+    });
+    for name in others.unless_gone()?.unwrap_or_default().keys() {
+        tree.confined(|| with_node(path, |node| xattr::change(node, &name[..], None)))?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
 use pmig_host::report::Report;
 use pmig_sys::file;
+use pmig_sys::metadata;
 use pmig_sys::mqueue;
 use pmig_sys::process;
 use pmig_wire::mqueue::NotificationKind;
@@ -23,16 +24,9 @@ use pmig_wire::record::Kind;
 use serde::Deserialize;
 use serde::Serialize;
 use std::ffi::CString;
-use std::fs::File;
-use std::fs::FileTimes;
-use std::fs::Permissions;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::fchown;
-use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
-use std::time::SystemTime;
 
 const SIGEV_SIGNAL: u64 = libc::SIGEV_SIGNAL as u64;
 const SIGEV_NONE: u64 = libc::SIGEV_NONE as u64;
@@ -140,16 +134,10 @@ fn queue(restorer: &FileRestorer<'_>, one: &PosixQueue) -> Result<(), VesselErro
 
     fill(one, master.as_fd()).map_err(failed("fill"))?;
     let (uid, gid) = (one.queue.uid.get(), one.queue.gid.get());
-    let master = File::from(master);
-    fchown(&master, Some(uid), Some(gid)).map_err(failed("set the owner of"))?;
-    let mode = Permissions::from_mode(of.file.mode.get() & 0o7777);
-    master
-        .set_permissions(mode)
-        .map_err(failed("set the mode of"))?;
-    let seconds = u64::try_from(of.file.mtime_seconds.get()).unwrap_or(0);
-    let mtime = Duration::new(seconds, of.file.mtime_nanoseconds.get());
-    let times = FileTimes::new().set_modified(SystemTime::UNIX_EPOCH + mtime);
-    master.set_times(times).map_err(failed("set the time of"))?;
+    metadata::set_access(&master, uid, gid, of.file.mode.get())
+        .map_err(failed("set the owner and mode of"))?;
+    let mtime = (of.file.mtime_seconds.get(), of.file.mtime_nanoseconds.get());
+    metadata::set_times(&master, None, mtime).map_err(failed("set the time of"))?;
     drop(master);
 
     for of in restorer.tree.files_of_queue(one) {

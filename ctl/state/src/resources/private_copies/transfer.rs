@@ -7,18 +7,17 @@ use crate::image::file::OpenFile;
 use crate::image::private_copies::PrivateCopy;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::ghost_files::pending_file::time;
 use crate::resources::private_copies::cache;
 use crate::resources::private_copies::cache::Cache;
 use crate::resources::private_copies::restore;
 use blake3::Hash;
 use pmig_host::paths::path_of;
 use pmig_sys::id_map::IdMap;
+use pmig_sys::metadata;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::fs::File;
-use std::fs::Permissions;
 use std::io;
 use std::io::Read;
 use std::io::Seek;
@@ -26,7 +25,6 @@ use std::io::SeekFrom;
 use std::io::Write;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -204,8 +202,8 @@ impl Fetcher {
                 tracing::warn!(%error, "cannot cache a private copy");
             }
         }
-        writer.set_permissions(Permissions::from_mode(mode))?;
-        time(mtime).map_or(Ok(()), |mtime| writer.set_modified(mtime))?;
+        metadata::set_mode(&writer, mode)?;
+        metadata::set_times(&writer, None, mtime)?;
         Ok(Some(PrivateCopy(reader)))
     }
 }
