@@ -312,6 +312,18 @@ fn whatever_is_there(cluster: &Cluster) -> Result<()> {
     let back: u32 = property(node1, "MainPID")?.parse()?;
     ensure!(back == pid, "it has come back as {back}");
     node1.run_ok("redis-cli ping")?;
+    // systemd is its parent there too, and so notices a crash.
+    let output = migrate(node1, "node2")?;
+    ensure!(output.success(), "{output}");
+    let main = property(node2, "MainPID")?;
+    node2.run_ok(&format!(
+        "grep -qP '^NSpid:\\t{main}\\t{pid}$' /proc/{main}/status && grep -qP '^PPid:\\t1$' /proc/{main}/status && kill -KILL {main}"
+    ))?;
+    node2.wait_until(60, &format!(
+        "[ $(systemctl show -P NRestarts {UNIT}) = 1 ] && systemctl is-active {UNIT} && journalctl --unit {UNIT} | grep -q \"Failed with result 'signal'\""
+    ))?;
+    let output = migrate(node2, "node1")?;
+    ensure!(output.success(), "{output}");
     node2.run_ok("pkill -x sleep")?;
 
     // As a service does that has PIDs of its own.

@@ -163,6 +163,9 @@ def next_start() -> None:
     write(1, defaults, "[Manager]", "DefaultTimeoutStopSec=5")
     assert "DefaultTimeoutStopSec=" in refusals(unit)["service-differs"]
     write(1, defaults, "[Manager]", "DefaultLimitNOFILE=2000")
+    run(0, "systemctl set-environment PROXY=here")
+    assert "$PROXY" in refusals(unit)["service-differs"]
+    run(1, "systemctl set-environment PROXY=here")
 
     code, text = ask("run", 0, f"pmigctl migrate {unit} node2")
     assert code != 0 and "ExecCondition=" in text, (code, text)
@@ -170,7 +173,7 @@ def next_start() -> None:
     run(0, f"systemctl is-active {unit} && pmigctl migrate {unit} node2")
     run(1, f"systemctl restart {unit} && grep -x of-0 /run/credentials/{unit}/key && systemctl stop {unit}")
     for host in (0, 1):
-        run(host, f"rm -f /run/permit {own} {key} {defaults}")
+        run(host, f"rm -f /run/permit {own} {key} {defaults} && systemctl unset-environment PROXY")
     run(0, f"pmigctl set-aside --forget {unit}")
 
 

@@ -6,6 +6,10 @@
 //! | spawner | the agent's child | when the agent tells it to, or kills its child when the agent is gone |
 //! | init | PID 1 of a new PID namespace, unless the vessel is; named `pmig-init` | when its last child has exited |
 //! | vessel | becomes the migrated process | - |
+//!
+//! systemd learns how the main process of a service ends only if it is its parent. An orphan goes to the init of its parent's PID
+//! namespace, not of its own (`find_child_reaper()`, kernel/exit.c). So for a [`Header::outer_child`] the spawner forks the vessel
+//! too, from which `CLONE_PARENT` leads to that process. The init then outlives it.
 
 use crate::abi::step;
 use crate::abi::Header;
@@ -36,6 +40,7 @@ const CLONE_NEWNS: u64 = 0x2_0000;
 const CLONE_NEWPID: u64 = 0x2000_0000;
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 const SIGKILL: u64 = 9;
+const SIGCHLD: u64 = 17;
 const O_WRONLY: u64 = 1;
 /// `__WALL`
 const WALL: u64 = 0x4000_0000;
@@ -192,7 +197,20 @@ unsafe fn run(raw: *mut Header) -> ! {
             }
             vessel(raw);
         }
-        header.child.store(child as u32, Ordering::Release);
+        let mut first = child;
+        if header.outer_child != 0 {
+            first = clone(header, true, true);
+            if first == 0 {
+                mount_namespace(header);
+                vessel(raw);
+            }
+            if first < 0 {
+                syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
+                fail(header, step::CLONE_INSIDE, first);
+            }
+            ignore_children();
+        }
+        header.child.store(first as u32, Ordering::Release);
         spawner(header, child)
     }
 }
@@ -255,14 +273,18 @@ unsafe fn open_in_procfs(is_new: bool, path: &core::ffi::CStr, flags: u64) -> i6
 /// Returns twice.
 #[inline(always)]
 unsafe fn clone(header: &Header, into_cgroup: bool, is_helper: bool) -> i64 {
-    const SIGCHLD: u64 = 17;
     let into_cgroup = into_cgroup && header.flags & INTO_CGROUP != 0;
     let mut arguments = CloneArguments {
         flags: if into_cgroup { CLONE_INTO_CGROUP } else { 0 },
         pidfd: 0,
         child_tid: 0,
         parent_tid: 0,
-        exit_signal: SIGCHLD,
+        // That init must stay a zombie, though the spawner ignores `SIGCHLD`.
+        exit_signal: if is_helper || header.outer_child == 0 {
+            SIGCHLD
+        } else {
+            0
+        },
         stack: 0,
         stack_size: 0,
         tls: 0,
@@ -309,7 +331,7 @@ fn spawner(header: &Header, child: i64) -> ! {
         }
         // SAFETY: the timeout is on the stack; the child has not been reaped, so its PID cannot name another process.
         unsafe {
-            if has_exited(agent) {
+            if has_exited(agent, 0) {
                 syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
                 sys::exit(1);
             }
@@ -318,27 +340,45 @@ fn spawner(header: &Header, child: i64) -> ! {
     }
 }
 
-/// Returns whether the process behind a pidfd has exited. A failed `pidfd_open` counts as exited.
-fn has_exited(process: i64) -> bool {
+/// Returns whether the process behind a pidfd exits within the timeout of `poll`. A failed `pidfd_open` counts as exited.
+fn has_exited(process: i64, timeout_ms: i64) -> bool {
     const READABLE: u64 = 1 << 32;
     // `struct pollfd`
     let pollfd = process as u32 as u64 | READABLE;
     // SAFETY: the structure lives on the stack.
-    process < 0 || unsafe { syscall(sys::POLL, [ptr::addr_of!(pollfd) as u64, 1, 0, 0, 0, 0]) } > 0
+    process < 0
+        || unsafe {
+            syscall(
+                sys::POLL,
+                [ptr::addr_of!(pollfd) as u64, 1, timeout_ms as u64, 0, 0, 0],
+            )
+        } > 0
 }
 
-/// Runs as PID 1 of a namespace: becomes the vessel, or forks it and then only reaps children.
+/// Has the kernel reap the children of this process.
+fn ignore_children() {
+    const SIG_IGN: u64 = 1;
+    let action = [SIG_IGN, 0, 0, 0];
+    // SAFETY: the structure is on the stack.
+    unsafe {
+        syscall(
+            sys::RT_SIGACTION,
+            [SIGCHLD, ptr::addr_of!(action) as u64, 0, 8, 0, 0],
+        )
+    };
+}
+
+/// Mounts the file systems that belong to the caller's new PID namespace.
 ///
 /// # Safety
 ///
-/// As [`run`].
-unsafe fn init(raw: *mut Header) -> ! {
+/// The caller is in a mount namespace of its own.
+unsafe fn mount_namespace(header: &Header) {
     const MS_NOSUID_NODEV_NOEXEC: u64 = 2 | 4 | 8;
     const MS_NOSUID_NOEXEC: u64 = 2 | 8;
     const MS_REC_SLAVE: u64 = 0x4000 | (1 << 19);
     // SAFETY: guaranteed by the caller; the calls change only this process and its namespaces.
     unsafe {
-        let header = &*raw;
         // The host's mounts and unmounts must propagate into this namespace, but not back.
         let root = c"/".as_ptr() as u64;
         let none = c"none".as_ptr() as u64;
@@ -369,19 +409,41 @@ unsafe fn init(raw: *mut Header) -> ! {
                 ),
             );
         }
+    }
+}
+
+/// Runs as PID 1 of a namespace: becomes the vessel, or else only reaps children.
+///
+/// # Safety
+///
+/// As [`run`].
+unsafe fn init(raw: *mut Header) -> ! {
+    // SAFETY: guaranteed by the caller; the calls change only this process and its namespaces.
+    unsafe {
+        let header = &*raw;
+        let outer_child = header.outer_child;
+        if outer_child == 0 {
+            mount_namespace(header);
+        }
         if header.flags & IS_INIT != 0 {
             vessel(raw);
         }
         reset_signals();
         name(c"pmig-init");
         check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
-        let child = clone(header, false, true);
-        check(header, step::CLONE_INSIDE, child);
-        if child == 0 {
+        if outer_child == 0 && check(header, step::CLONE_INSIDE, clone(header, false, true)) == 0 {
             vessel(raw);
         }
+        ignore_children();
         syscall(sys::CLOSE_RANGE, [0, u32::MAX.into(), 0, 0, 0, 0]);
+        while outer_child != 0 && header.release.load(Ordering::Acquire) == KEEP {
+            sys::wait(&header.release, KEEP, ptr::null());
+        }
         syscall(sys::MUNMAP, [raw as u64, header.control_size, 0, 0, 0, 0]);
+        if outer_child != 0 {
+            let process = syscall(sys::PIDFD_OPEN, [outer_child.into(), 0, 0, 0, 0, 0]);
+            while !has_exited(process, -1) {}
+        }
         loop {
             let any = -1i64 as u64;
             if syscall(sys::WAIT4, [any, 0, WALL, 0, 0, 0]) == -sys::ECHILD {

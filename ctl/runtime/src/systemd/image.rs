@@ -41,6 +41,9 @@ pub(super) struct StartInputs {
     pub(super) files: Vec<InputFile>,
     /// The manager's `Default…=` settings, without that prefix.
     pub(super) defaults: BTreeMap<String, String>,
+    /// The variables that the manager passes on, with digests of their values.
+    #[serde(default)]
+    pub(super) environment: BTreeMap<String, String>,
 }
 
 /// A file or directory that systemd reads for a service.
@@ -57,6 +60,13 @@ impl UnitImage {
     /// Returns the name of the service.
     pub fn name(&self) -> &str {
         &self.own.name
+    }
+
+    /// Returns the last value that its files give to `key`, with specifiers unexpanded.
+    pub fn setting(&self, key: &str) -> Option<&str> {
+        let lines = self.own.files.iter().flat_map(|file| file.text.lines());
+        let mut settings = lines.filter_map(|line| line.split_once('='));
+        Some(settings.rfind(|(name, _)| name.trim() == key)?.1.trim())
     }
 }
 

@@ -160,6 +160,13 @@ impl Manager {
         T::try_from(value.map_err(failed(name))?.into()).map_err(io::Error::other)
     }
 
+    /// Returns the assignments that `systemctl show-environment` prints.
+    pub(super) fn environment(self) -> io::Result<Vec<String>> {
+        let value =
+            self.talk(|connection| connection.property(MANAGER_PATH, "Manager", "Environment"));
+        Vec::try_from(Value::from(value.map_err(failed("Environment"))?)).map_err(io::Error::other)
+    }
+
     /// Starts a unit without those that it requires or wants, and waits for the job.
     pub(super) fn start_alone(self, name: &str) -> io::Result<()> {
         self.run_job(

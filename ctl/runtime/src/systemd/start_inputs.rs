@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What systemd takes from its host at each start of a service, besides the unit: files that the unit names, and the manager's
-//! defaults. The restored processes keep the source's, so a difference would show only at the next restart.
+//! defaults and environment. The restored processes keep the source's, so a difference would show only at the next restart.
 //!
 //! The defaults are compared as they are configured. As properties, some follow the host's memory, such as `DefaultTasksMax=`.
 
@@ -35,6 +35,22 @@ const DEFAULTS: [&str; 8] = [
     "StartLimit",
     "TasksMax",
     "Timeout",
+];
+/// How the variables begin that describe a host or a login, and that the manager, PAM or a desktop sets.
+const HOST_VARIABLES: [&str; 13] = [
+    "DBUS_",
+    "DISPLAY=",
+    "GSM_",
+    "GTK_",
+    "LANG=",
+    "LANGUAGE=",
+    "LC_",
+    "PATH=",
+    "QT_",
+    "SHELL=",
+    "SSH_",
+    "WAYLAND_",
+    "XDG_",
 ];
 /// A directory of credentials may contain a symlink to itself.
 const MAX_DEPTH: usize = 8;
@@ -118,6 +134,18 @@ fn with_defaults<T: Send>(
     })
 }
 
+/// Returns the variables among `assignments` that an administrator may have set for services, with digests: they may be secrets.
+fn variables(assignments: &[String]) -> BTreeMap<String, String> {
+    let is_hosts = |line: &&String| HOST_VARIABLES.iter().any(|start| line.starts_with(start));
+    let pairs = assignments
+        .iter()
+        .filter(|line| !is_hosts(line))
+        .filter_map(|line| line.split_once('='));
+    pairs
+        .map(|(name, value)| (name.to_owned(), blake3::hash(value.as_bytes()).to_string()))
+        .collect()
+}
+
 /// Returns whether `unit` has its own value in place of the default `key`.
 fn overrides(unit: &UnitFiles, key: &str) -> bool {
     let lines = unit.files.iter().flat_map(|file| file.settings());
@@ -148,6 +176,7 @@ impl StartInputs {
                 .home()?
                 .map(|home| home.join(".config/environment.d")),
         );
+        let environment = variables(&manager.environment()?);
         with_defaults(manager, |defaults| {
             let mut files = Vec::new();
             for path in paths {
@@ -157,8 +186,22 @@ impl StartInputs {
                     path,
                 });
             }
-            Ok(Self { files, defaults })
+            Ok(Self {
+                files,
+                defaults,
+                environment,
+            })
         })
+    }
+
+    /// Returns a variable that a manager with these `assignments` would not give the service.
+    fn lost_variable(&self, assignments: &[String]) -> Option<&String> {
+        let present = variables(assignments);
+        let mut all = self.environment.iter();
+        Some(
+            all.find(|(name, digest)| present.get(*name) != Some(digest))?
+                .0,
+        )
     }
 
     /// On the destination: names one in which `unit` would differ from the source's.
@@ -172,6 +215,7 @@ impl StartInputs {
             workload.items.iter().any(|item| item.covers(path))
                 || workload.left.iter().any(|left| path.starts_with(left))
         };
+        let lost = self.lost_variable(&manager.environment()?);
         with_defaults(manager, |defaults| {
             for file in &self.files {
                 if !is_settled(file.target.as_ref().unwrap_or(&file.path))
@@ -187,12 +231,15 @@ impl StartInputs {
             let differs = |key: &&String| {
                 self.defaults.get(*key) != defaults.get(*key) && !overrides(unit, key)
             };
-            Ok(keys.find(differs).map(|key| {
-                let scope = manager.scope();
+            let scope = manager.scope();
+            let default = keys.find(differs).map(|key| {
                 format!(
                     "{name} (Default{key}=: see systemd-analyze cat-config systemd/{scope}.conf)"
                 )
-            }))
+            });
+            Ok(default.or(lost.map(|variable| {
+                format!("{name} (its manager's ${variable}: run systemctl --{scope} set-environment there, or unset-environment here)")
+            })))
         })
     }
 }
@@ -247,5 +294,22 @@ mod tests {
             keys.map(|key| overrides(&unit, key)),
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn a_variable_of_the_manager_is_lost_unless_it_describes_the_host() {
+        let list = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let inputs = StartInputs {
+            environment: variables(&list("LANG=C PATH=/bin PROXY=a=b")),
+            ..StartInputs::default()
+        };
+        for (destination, expected) in [
+            ("LANG=de PROXY=a=b OTHER=1", None),
+            ("LANG=C PATH=/bin PROXY=a=c", Some("PROXY")),
+            ("LANG=C PATH=/bin", Some("PROXY")),
+        ] {
+            let lost = inputs.lost_variable(&list(destination));
+            assert_eq!(lost.map(String::as_str), expected, "{destination}");
+        }
     }
 }

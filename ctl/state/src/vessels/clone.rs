@@ -25,6 +25,8 @@ pub(crate) struct CloneParams<'a> {
     pub(crate) pid: u32,
     /// Its PIDs in nested namespaces, outermost first. If `pid` is 0, it is in its creator's namespace.
     pub(crate) inner: &'a [InnerNumber],
+    /// Whether it also gets `pid` outside the PID namespace of the tree. A daemon tells its PID to systemd and to its tools.
+    pub(crate) keeps_host_pid: bool,
     /// The signal that its parent gets when it exits.
     pub(crate) exit_signal: u32,
     /// See [`share`].
@@ -95,7 +97,11 @@ pub(crate) fn make_process(
 ) -> List {
     let mut list = List::new();
     let stack = control.slot_address(slot);
-    let (numbers, count) = set_tid(params.pid, params.inner);
+    let (mut numbers, mut count) = set_tid(params.pid, params.inner);
+    if params.keeps_host_pid {
+        numbers.extend(params.pid.to_le_bytes());
+        count += 1;
+    }
     let set_tid = list.data(&numbers);
     let seen = match level.checked_sub(1) {
         None => params.pid,

@@ -53,6 +53,8 @@ pub(crate) struct SpawnParams {
     pub(crate) stub_start: u64,
     pub(crate) flags: u32,
     pub(crate) pid: u32,
+    /// See [`Header::outer_child`].
+    pub(crate) outer_child: u32,
     pub(crate) clock_offsets: String,
 }
 
@@ -112,6 +114,10 @@ impl Control {
         let agent = std::process::id();
         number(offset_of!(Header, agent), &agent.to_le_bytes());
         number(offset_of!(Header, pid), &orders.pid.to_le_bytes());
+        number(
+            offset_of!(Header, outer_child),
+            &orders.outer_child.to_le_bytes(),
+        );
         let length = text.len() as u32;
         number(
             offset_of!(Header, clock_offsets_length),

@@ -101,6 +101,8 @@ pub(crate) struct HelperNamespaces {
     pub(crate) devpts: bool,
     /// Whether it is the init of the PID namespace.
     pub(crate) is_init: bool,
+    /// See [`abi::Header::outer_child`].
+    pub(crate) outer_child: u32,
 }
 
 /// Returns the mount namespace for the process.
@@ -137,6 +139,7 @@ pub(crate) fn recall(
         stub_start,
         flags: abi::RECALLED | time_flag(options),
         pid: 0,
+        outer_child: 0,
         clock_offsets: clock_offsets(options),
     };
     let control = Control::new(slots, &orders)?;
@@ -183,6 +186,7 @@ pub(crate) fn spawn(
         stub_start,
         flags,
         pid,
+        outer_child: own.outer_child,
         clock_offsets: clock_offsets(options),
     };
     let control = Control::new(slots, &orders)?;
@@ -310,7 +314,7 @@ fn wait_until_ready(
     // The child may be ready before its parent has stored the PID.
     deadline.wait_until(Duration::from_micros(50), || control.child() != 0);
     let child = control.child();
-    let host_pid = if own.pid_namespace && !own.is_init {
+    let host_pid = if own.pid_namespace && !own.is_init && own.outer_child == 0 {
         only_child(child)?
     } else {
         child

@@ -52,6 +52,8 @@ pub(crate) struct Vessel {
     pub(crate) threads: HashMap<u32, VesselThread>,
     /// Depth of the tree's PID namespace below the host's.
     depth: usize,
+    /// Whether its parent is the spawner, though it is in a PID namespace.
+    is_outer_child: bool,
     pub(crate) timeout: Duration,
     pub(crate) capabilities: (u64, u64),
     /// What was written to its procfs files before the freeze, by name.
@@ -96,6 +98,7 @@ impl Vessel {
             first: leader,
             threads: HashMap::from([(own_pid, leader)]),
             depth,
+            is_outer_child: false,
             timeout,
             capabilities: process::own_capabilities(),
             preset: Vec::new(),
@@ -133,7 +136,13 @@ impl Vessel {
         let pid = match self.depth + self.inner.len() {
             0 => seen,
             level => {
-                let found = host_pids::child(self.pid, parent.host_tid, (level, seen));
+                let found = match params.shares & share::PARENT {
+                    0 => host_pids::child(self.pid, parent.host_tid, (level, seen)),
+                    _ => Stat::read(self.pid).and_then(|stat| {
+                        let above = stat.ppid().unwrap_or(0);
+                        host_pids::child(above, above, (level, seen))
+                    }),
+                };
                 let found = found.map_err(VesselError::agent("list the children of a vessel"))?;
                 found.ok_or(VesselError::Died)?
             }
@@ -154,6 +163,25 @@ impl Vessel {
             self.depth,
             self.timeout,
         ))
+    }
+
+    /// Forks a child of the spawner, which must be its own parent. It keeps its host PID only if that is free.
+    pub(crate) fn spawn_outer_child(&self, params: CloneParams<'_>) -> Result<Self, VesselError> {
+        let spawn = |keeps_host_pid| {
+            self.spawn(CloneParams {
+                keeps_host_pid,
+                shares: params.shares | share::PARENT,
+                // It inherits `SIGCHLD`.
+                exit_signal: 0,
+                ..params
+            })
+        };
+        let mut vessel = match spawn(params.keeps_host_pid) {
+            Err(VesselError::PidTaken { .. }) if params.keeps_host_pid => spawn(false),
+            vessel => vessel,
+        }?;
+        vessel.is_outer_child = true;
+        Ok(vessel)
     }
 
     /// Returns the tree PID and nested PIDs of the host process `pid`, which is in the same PID namespace.
@@ -325,6 +353,7 @@ impl Vessel {
             first: thread,
             threads: HashMap::new(),
             depth: self.depth,
+            is_outer_child: self.is_outer_child,
             timeout: self.timeout,
             capabilities: self.capabilities,
             preset: Vec::new(),
@@ -457,7 +486,18 @@ impl Vessel {
             Some(place) => child.inner.get(place).map(|one| one.number.get()),
         };
         let arguments = args![name.ok_or(VesselError::Died)?, 0, WALL, 0];
-        self.call("reap a process", libc::SYS_wait4, arguments)?;
+        if child.is_outer_child {
+            // The kernel reaps it.
+            let deadline = Deadline::after(self.timeout);
+            while process::pidfd_send_signal(child.pidfd(), 0).is_ok() {
+                if !deadline.pause(Duration::from_micros(100)) {
+                    let what = "reap a process".to_owned();
+                    return Err(VesselError::Timeout { what });
+                }
+            }
+        } else {
+            self.call("reap a process", libc::SYS_wait4, arguments)?;
+        }
         // Its PID may live on as a PGID or SID.
         let others = child.host_tids().filter(|tid| *tid != child.pid);
         wait_until_free(others, Deadline::after(self.timeout))

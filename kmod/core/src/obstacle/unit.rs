@@ -16,6 +16,9 @@ obstacles! {
     EXIT_STATUS_LOST, Risk, Source, "T20", "exit-status-lost",
         "the user's systemd would be no parent of {object}, and take a crash for a clean exit",
         "run it as a system service with User=, or as one process with Restart=always, without KillMode= or hooks";
+    PID_PUBLISHED, Risk, Destination, "T3", "pid-published",
+        "systemd or a tool would signal the destination's own process {object}",
+        "restart the service, so that it gets another PID, or choose another host";
     SERVICE_CONDITION, Refusal, Destination, "T20", "service-condition",
         "the unit could not be started again on the destination: {object}",
         "meet that condition there, or remove it from the unit";

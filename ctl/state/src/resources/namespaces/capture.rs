@@ -69,15 +69,17 @@ pub(crate) fn is_pmig(pid: u32) -> bool {
         return false;
     };
     let mut ancestor = pid;
-    // The process is a descendant of the init.
+    // The process is a descendant of the init, or of the main process of a service, whose parent is systemd.
     for _ in 0..64 {
         let Ok(Some(next)) = parent(ancestor) else {
             return false;
         };
-        ancestor = next;
-        if ancestor == 0 || !namespace(ancestor, "pid").is_ok_and(|theirs| theirs == own) {
-            return false;
+        if next == 0 || !namespace(next, "pid").is_ok_and(|theirs| theirs == own) {
+            let has_keeper =
+                |own| census::members("pid", own).is_ok_and(|all| all.into_iter().any(is_keeper));
+            return numbers(ancestor).last() != Some(&1) && own.is_some_and(has_keeper);
         }
+        ancestor = next;
         if numbers(ancestor).last() == Some(&1) {
             return is_init(ancestor);
         }

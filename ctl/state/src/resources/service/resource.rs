@@ -25,17 +25,22 @@ impl Resource for ServiceResource {
     }
 
     fn stages(&self) -> &'static [Stage] {
-        &[AdmitPlan(|tree, _, found| {
-            for one in &tree.services {
-                withdraw(found, &[&source::CGROUP_CHANGES]);
-                let what = match one.is_parted {
-                    // That is the cause.
-                    true if found.iter().any(|other| other.obstacle == &SERVICE_BUSY) => continue,
-                    true => &source::SERVICE_PARTED,
-                    false => &source::SERVICE_MOVES,
-                };
-                found.push(Found::new(what, &one.name));
-            }
-        })]
+        &[
+            CheckHost(service::published_pid::check),
+            AdmitPlan(|tree, _, found| {
+                for one in &tree.services {
+                    withdraw(found, &[&source::CGROUP_CHANGES, &source::PARENT_CHANGES]);
+                    let what = match one.is_parted {
+                        // That is the cause.
+                        true if found.iter().any(|other| other.obstacle == &SERVICE_BUSY) => {
+                            continue
+                        }
+                        true => &source::SERVICE_PARTED,
+                        false => &source::SERVICE_MOVES,
+                    };
+                    found.push(Found::new(what, &one.name));
+                }
+            }),
+        ]
     }
 }

@@ -21,6 +21,7 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use std::fs;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -354,6 +355,76 @@ fn a_killed_vessel_is_noticed() {
         matches!(error, VesselError::Died | VesselError::Agent { .. }),
         "{error}"
     );
+}
+
+/// The main process leads its session, or has been forked twice.
+#[test]
+#[ignore = "needs root"]
+fn the_main_process_of_a_service_is_no_child_of_its_namespace() {
+    require_root();
+    let parent = |pid: u32| status(pid, "PPid:").parse::<u32>().expect("a PID");
+    let free = free_pid(8);
+    for (main, session, is_prebuilt) in [
+        (free, free, false),
+        (free + 2, free + 2, true),
+        (free + 4, free + 6, false),
+        (std::process::id(), std::process::id(), false),
+    ] {
+        let mut tree = image(main);
+        let mut worker = image(main + 1).processes.remove(0);
+        worker.process.parent_pid.set(main);
+        tree.processes.push(worker);
+        for image in &mut tree.processes {
+            image.process.session.set(session);
+            image.process.group.set(session);
+        }
+        tree.services
+            .push(pmig_runtime::systemd::image::ServiceImage {
+                name: "a.service".into(),
+                main,
+                is_parted: false,
+                unit: None,
+            });
+        let options = SpawnOptions {
+            place: PidNamespaceMode::Namespace,
+            ..SpawnOptions::default()
+        };
+        let mut restorer = vessel(&tree, &options);
+        if is_prebuilt {
+            restorer.0.preopen(&tree).expect("preopen");
+            restorer.0.prebuild_processes(&tree).expect("prebuild");
+        }
+        restorer.build(&tree).expect("build");
+        restorer.finish(&tree).expect("finish");
+        let [host_pid, worker] = [0, 1].map(|index| restorer.0.pid(index).expect("made"));
+        assert_eq!(host_pid == main, main != std::process::id());
+        assert!(status(host_pid, "NSpid:").ends_with(&format!("\t{main}")));
+        let reaper = parent(host_pid);
+        assert_eq!(status(reaper, "NSpid:"), reaper.to_string());
+        assert!([host_pid, worker]
+            .into_iter()
+            .all(namespaces::capture::has_movable_pids));
+        let seen = fs::read_to_string(format!("/proc/{host_pid}/root/proc/1/comm"));
+        assert_eq!(seen.expect("its own proc"), "pmig-init\n");
+
+        // The init outlives the main process, and ends with the last.
+        let end = |pid: u32| {
+            let pidfd = pmig_sys::process::pidfd_open(pid).expect("a pidfd");
+            pmig_sys::process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL).expect("a kill");
+            assert!(pmig_sys::process::pidfd_wait(
+                pidfd.as_fd(),
+                Duration::from_secs(30)
+            ));
+        };
+        end(host_pid);
+        assert!(namespaces::capture::is_keeper(parent(worker)));
+        let init = pmig_sys::process::pidfd_open(parent(worker)).expect("a pidfd");
+        end(worker);
+        assert!(pmig_sys::process::pidfd_wait(
+            init.as_fd(),
+            Duration::from_secs(30)
+        ));
+    }
 }
 
 /// Restores the parents, sessions and groups of a tree with a daemon, a pipeline and a zombie.

@@ -3,6 +3,7 @@
 
 use crate::engine::fdstore::FdStore;
 use crate::engine::needs::Needs;
+use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::staged::StagedMemory;
 use crate::registry;
@@ -26,6 +27,7 @@ use crate::vessels::spawn_options::SpawnOptions;
 use crate::vessels::tids::first_taken;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_host::unit_name;
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::deadline::Deadline;
 use std::collections::BTreeSet;
@@ -55,6 +57,20 @@ fn count(tree: &Tree, needs: &Needs) -> usize {
 pub(super) fn slots(tree: &Tree, needs: &Needs) -> usize {
     let count = count(tree, needs);
     2 * count + count / 4 + 64 + HELPERS + count.min(1024)
+}
+
+/// Returns the PID of the main process of a system service if it must be systemd's child in a new PID namespace, or else 0.
+fn outer_child(tree: &Tree) -> u32 {
+    let is_orphan = |image: &Image| tree.place_of(image.process.parent_pid.get()).is_none();
+    let service = tree.service().filter(|service| {
+        unit_name::split(&service.name).0.is_none()
+            && index_of_init(tree).is_none()
+            && tree.ties.of_job().is_none()
+            && tree
+                .place_of(service.main)
+                .is_some_and(|index| is_orphan(&tree.processes[index]))
+    });
+    service.map_or(0, |service| service.main)
 }
 
 impl TreeRestorer {
@@ -113,6 +129,7 @@ impl TreeRestorer {
                 pid_namespace: inside,
                 devpts: inside && !needs.ptys.is_empty(),
                 is_init: index_of_init(tree).is_some(),
+                outer_child: if inside { outer_child(tree) } else { 0 },
             };
             match spawn::spawn(slots, *address, own, needs.helper_pid, options) {
                 Ok(spawned) => {
@@ -157,6 +174,7 @@ impl TreeRestorer {
             nodes: HashMap::new(),
             helpers: HashMap::new(),
             plan: Plan::default(),
+            outer_children: Vec::new(),
             unshared_mm: BTreeSet::new(),
             sharing: Default::default(),
             staged: StagedMemory::default(),
@@ -184,6 +202,9 @@ impl TreeRestorer {
         }
         if count(tree, &needs) + HELPERS > self.control.free_slots() {
             return Err(outgrown("its thread count has grown too much"));
+        }
+        if self.own.pid_namespace && self.own.outer_child != outer_child(tree) {
+            return Err(outgrown("its service has another main process"));
         }
         if self.own.pid_namespace && !self.own.devpts && !needs.ptys.is_empty() {
             return Err(outgrown("it has opened terminals"));

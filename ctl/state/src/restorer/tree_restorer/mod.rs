@@ -96,6 +96,8 @@ pub struct TreeRestorer {
     nodes: HashMap<usize, Vessel>,
     helpers: HashMap<usize, Vessel>,
     plan: Plan,
+    /// The [outer child](abi::Header::outer_child), and the helpers that lead to it.
+    outer_children: Vec<PlanProcess>,
     /// Indices of the processes that still have to be given the address space that they share.
     unshared_mm: BTreeSet<usize>,
     sharing: Sharing,
@@ -207,6 +209,13 @@ impl TreeRestorer {
             let object =
                 format!("process {pid}, which inherits memory from a parent that did not fork it");
             return Err(VesselError::Unsupported { object });
+        }
+        if let Some(index) = tree.place_of(self.own.outer_child) {
+            self.outer_children = plan.helpers_above(index).ok_or_else(|| {
+                let object = "the main process of a service whose PID is taken, since another of its processes leads its session".to_owned();
+                VesselError::Unsupported { object }
+            })?;
+            self.outer_children.push(PlanProcess::Node(index));
         }
         self.steps = plan.steps.clone().into();
         (self.plan, self.unshared_mm, self.sharing) = (plan, apart, Sharing::default());

@@ -233,15 +233,18 @@ impl TreeRestorer {
             return Ok(());
         };
         let is_init = self.is_helper_init();
+        let params = CloneParams {
+            pid: fork.pid,
+            keeps_host_pid: fork.pid == self.own.outer_child,
+            exit_signal: fork.exit_signal,
+            shares: share::DESCRIPTORS,
+            tid,
+            inner: &[],
+        };
         let vessel = match is_init {
             true => self.fork_helper(DistantPids::new(survey).take())?,
-            false => parent.spawn(CloneParams {
-                pid: fork.pid,
-                exit_signal: fork.exit_signal,
-                shares: share::DESCRIPTORS,
-                tid,
-                inner: &[],
-            })?,
+            false if params.keeps_host_pid => parent.spawn_outer_child(params)?,
+            false => parent.spawn(params)?,
         };
         self.prebuilt.order.push(fork.pid);
         let new = PrebuiltVessel {

@@ -70,6 +70,7 @@ impl TreeRestorer {
             pid_namespace: true,
             devpts: true,
             is_init: true,
+            outer_child: 0,
         };
         let mut restorer = Self::from_spawned(spawned, own, options);
         restorer.converted = Some(pid);

@@ -117,7 +117,7 @@ impl TreeRestorer {
         }
         let (mut vessel, staged) = match self.claim(pid) {
             Some(prebuilt) => prebuilt,
-            None => self.fork(tree, by, params, image)?,
+            None => self.fork(tree, (who, by), params, image)?,
         };
         if let (PlanProcess::Node(index), Some(image), Some(vmas)) = (who, image, staged) {
             if !mappings::serve(&vmas, image) {
@@ -168,7 +168,7 @@ impl TreeRestorer {
     fn fork(
         &mut self,
         tree: &Tree,
-        by: PlanProcess,
+        (who, by): (PlanProcess, PlanProcess),
         params: CloneParams<'_>,
         image: Option<&Image>,
     ) -> Result<NewVessel, VesselError> {
@@ -176,6 +176,12 @@ impl TreeRestorer {
             Some(init) => {
                 init.leave_restore_helper()?;
                 init
+            }
+            None if self.outer_children.contains(&who) => {
+                self.vessel(by)?.spawn_outer_child(CloneParams {
+                    keeps_host_pid: image.is_some(),
+                    ..params
+                })?
             }
             None => pidns::restore::spawn(self.vessel(by)?, tree, params)?,
         };

@@ -71,6 +71,25 @@ impl Plan {
         (0..nodes.len()).filter(is_heir).collect()
     }
 
+    /// Returns the helpers between the restore helper and the process at `index`, or `None` if a process of the tree is there too.
+    pub(crate) fn helpers_above(&self, index: usize) -> Option<Vec<PlanProcess>> {
+        let (mut helpers, mut lowest) = (Vec::new(), PlanProcess::Node(index));
+        for step in self.steps.iter().rev() {
+            match *step {
+                Step::Make { who, by, .. } if who == lowest => match by {
+                    PlanProcess::RestoreHelper => return Some(helpers),
+                    PlanProcess::Node(_) => return None,
+                    PlanProcess::Helper(_) => {
+                        helpers.push(by);
+                        lowest = by;
+                    }
+                },
+                _ => {}
+            }
+        }
+        None
+    }
+
     /// Returns the process indices in the order in which they get their memory.
     pub(crate) fn fills(&self) -> impl Iterator<Item = usize> + '_ {
         self.steps.iter().filter_map(|step| match step {
