@@ -24,6 +24,7 @@ mod doubt;
 mod service;
 mod system_files;
 
+mod evidence;
 pub mod surroundings;
 
 mod discovered;

@@ -207,6 +207,9 @@ impl Fixture {
     }
 }
 
+/// The property of a service that has started before any file was written.
+const STARTED: (&str, &str) = ("InactiveExitTimestamp", "1");
+
 pub(crate) fn web_server() -> Fixture {
     let mut host = Fixture::new();
     host.install("web", "Depends: libc6, web-common (= 1)", "/usr/sbin/web");
@@ -719,7 +722,7 @@ fn a_shared_account_does_not_bring_the_directory_of_another_daemon() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
+fn files_of_its_account_that_nothing_names_are_in_doubt() {
     let mut host = web_server();
     let uploads = "/srv/sites/a/b/uploads";
     host.install("wiki", "", "/var/lib/wiki/ /var/lib/wiki/skin");
@@ -728,7 +731,6 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
         &format!("{uploads}/ {uploads}/2027/photo /var/lib/wiki/pages/1"),
     );
     host.create(0, "/data/queue/1 /srv/empty/");
-    let queue = "/data (its account owns /data/queue/1)";
     let found = host.discover("web.service");
     assert_eq!(summary(&found)[2], format!("Copied {uploads}?"));
     assert!(item(&found, uploads).digest.is_some());
@@ -748,10 +750,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     host.overrides.excluded = std::mem::take(&mut host.overrides.added);
     assert_eq!(summary(&host.discover("web.service")), summary(&first));
     host.start("root.service", &[0], &[]);
-    assert_eq!(
-        objects(&host.discover("root.service"), "data-unclaimed"),
-        [queue]
-    );
+    assert_eq!(summary(&host.discover("root.service")), [""; 0]);
     let unclaimed = crate::unclaimed::of_host(&host.host(), &|path| path == Path::new(uploads));
     assert_eq!(unclaimed.expect("a list"), paths("/data /var/lib/wiki"));
 
@@ -776,36 +775,48 @@ fn what_only_a_service_can_have_written_in_another_package_is_in_doubt() {
     let found = host.discover("plain.service");
     assert_eq!(summary(&found), ["Copied /var/lib/wiki/pages?"]);
     host.start("other.service", &[WWW], &[]);
-    let found = host.discover("plain.service");
-    assert_eq!(objects(&found, "data-unclaimed").len(), 1);
+    assert_eq!(summary(&host.discover("plain.service")), [""; 0]);
+    // Code of its own may have written it since.
+    host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/local/bin/own".into());
+    assert!(item(&host.discover("own.service"), "/var/lib/wiki/pages")
+        .doubt
+        .is_some());
 }
 
 #[test]
 #[ignore = "needs root"]
-fn files_that_a_service_can_only_read_get_no_note() {
+fn files_of_root_are_in_doubt_if_the_name_or_the_program_of_a_service_points_to_them() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/ /var/lib/tool/shipped");
     host.create(
         0,
-        "/queue /root/.bashrc /root/.app/state /var/lib/tool/state",
+        "/queue /root/.bashrc /root/.super/state /var/lib/tool/state /data/spool/1 /data/other/1",
     );
     host.create(DB, "/srv/closed/file /srv/open/file");
-    host.start("plain.service", &[WWW], &[]);
-    host.start("super.service", &[0], &[]);
-    assert!(objects(&host.discover("plain.service"), "data-unclaimed").is_empty());
+    host.write("/usr/bin/own", "\0/data/spool\0/root\0");
+    host.start("plain.service", &[WWW], &[STARTED]);
+    assert_eq!(summary(&host.discover("plain.service")), [""; 0]);
+    let doubted = |host: &Fixture| {
+        let found = host.discover("super.service");
+        assert!(objects(&found, "data-unclaimed").is_empty());
+        Vec::from_iter(
+            summary(&found)
+                .into_iter()
+                .filter(|line| line.ends_with('?')),
+        )
+    };
+    host.start("super.service", &[0], &[]).program = Some("/usr/bin/own".into());
+    assert_eq!(doubted(&host), ["Copied /root/.super?"]);
+    host.start("super.service", &[0], &[STARTED]);
     assert_eq!(
-        objects(&host.discover("super.service"), "data-unclaimed"),
-        [
-            "/queue (its account owns /queue)",
-            "/root (its account owns /root/.app/state)",
-            "/var/lib/tool (its account owns /var/lib/tool/state)"
-        ]
+        doubted(&host),
+        ["Copied /data/spool?", "Copied /root/.super?"]
     );
 }
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
+fn files_of_a_service_in_etc_and_usr_are_in_doubt() {
     let mut host = Fixture::new();
     let shipped = "/usr/share/blog/ /usr/share/blog/index /usr/lib/super/ /usr/lib/super/helper";
     host.install("blog", "", shipped);
@@ -814,7 +825,7 @@ fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
     host.create(WWW, "/usr/lib/wiki/pages/ /usr/lib/wiki/pages/1");
     host.create(DB, "/usr/local/db/1");
     host.start("plain.service", &[WWW], &[]);
-    host.start("super.service", &[0], &[]);
+    host.start("super.service", &[0], &[STARTED]);
     let found = host.discover("plain.service");
     assert_eq!(
         summary(&found),
@@ -824,11 +835,11 @@ fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
             "Copied /usr/share/blog/uploads?"
         ]
     );
-    assert!(objects(&host.discover("super.service"), "data-unclaimed").is_empty());
+    assert_eq!(summary(&host.discover("super.service")), [""; 0]);
     host.create(0, "/usr/lib/super/state");
     assert_eq!(
-        objects(&host.discover("super.service"), "data-unclaimed"),
-        ["/usr/lib/super (its account owns /usr/lib/super/state)"]
+        summary(&host.discover("super.service")),
+        ["Copied /usr/lib/super?"]
     );
 
     host.overrides.added = paths("/usr/lib/wiki/pages /usr/share/blog/uploads");
@@ -854,18 +865,22 @@ fn a_reserved_name_within_data_is_noted() {
 
 #[test]
 #[ignore = "needs root"]
-fn scratch_files_and_markers_are_noted() {
+fn scratch_files_and_markers_are_in_doubt_if_the_service_has_written_and_closed_them() {
     let mut host = Fixture::new();
     host.create(0, "/tmp/ /tmp/other /var/tmp/ /var/tmp/systemd-private-1/");
     host.create(WWW, "/var/tmp/queue/1 /var/tmp/systemd-private-1/moves");
     host.create(WWW, "/opt/tool/marker");
     fs::write(host.place("/opt/tool/marker"), "").expect("emptied");
     host.start("plain.service", &[WWW], &[]);
+    assert_eq!(summary(&host.discover("plain.service")), [""; 0]);
+    host.create(WWW, "/tmp/closed /tmp/open");
+    host.start("plain.service", &[WWW], &[STARTED]).written = vec!["/tmp/open".into()];
     assert_eq!(
-        objects(&host.discover("plain.service"), "data-unclaimed"),
+        summary(&host.discover("plain.service")),
         [
-            "/opt/tool (its account owns /opt/tool/marker)",
-            "/var/tmp (its account owns /var/tmp/queue/1)"
+            "Copied /opt/tool?",
+            "Copied /tmp/closed?",
+            "Copied /var/tmp/queue?"
         ]
     );
 }

@@ -5,13 +5,13 @@ use crate::claim::Claim;
 use crate::claim::Sign;
 use crate::discovered::Discovery;
 use crate::dpkg::Lists;
+use crate::evidence::Evidence;
 use crate::host::Host;
 use crate::host::LOGIN_UIDS;
 use crate::layout::classify;
 use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
-use crate::processes::Process;
 use crate::service::Service;
 use crate::system_files;
 use crate::system_files::Signs;
@@ -30,18 +30,18 @@ use std::path::PathBuf;
 /// How many entries are read of all trees together. A tree that exceeds its share is reported.
 const MAX_ENTRIES: usize = 200_000;
 /// These are made again.
-const DISPENSABLE: [&str; 4] = [
+const DISPENSABLE: [&str; 6] = [
     "/swap.img",
     "/swapfile",
     "/var/.updated",
+    "/var/backups",
+    "/var/cache",
     "/var/lib/shells.state",
 ];
-/// What is there can usually be made again, so only a service's own files are noted.
-const SCRATCH: [&str; 4] = ["/tmp", "/var/backups", "/var/cache", "/var/tmp"];
+/// Only what a service's own account has written there counts.
+const SCRATCH: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Begins the directories of `PrivateTmp=`, which move with their service.
 const PRIVATE_TMP: &str = "systemd-private-";
-/// Every home has these.
-const SKELETON: [&str; 4] = [".bash_history", ".bash_logout", ".bashrc", ".profile"];
 const REASON: &str = "its account has files there";
 
 /// An outermost directory or file that may be data.
@@ -59,6 +59,7 @@ struct DataFile {
     path: PathBuf,
     uid: u32,
     is_empty: bool,
+    mtime: i64,
 }
 
 impl DataFile {
@@ -67,6 +68,7 @@ impl DataFile {
             path,
             uid: inode.uid(),
             is_empty: inode.len() == 0,
+            mtime: inode.mtime(),
         }
     }
 }
@@ -191,9 +193,58 @@ impl Area {
     fn around<'a>(&self, file: &'a Path, known: &[&Path]) -> Vec<&'a Path> {
         let is_free = |directory: &&Path| {
             directory.starts_with(&self.path)
+                && !matches!(classify(directory), Class::Parent | Class::Communal)
                 && !known.iter().any(|path| path.starts_with(directory))
         };
         file.ancestors().skip(1).take_while(is_free).collect()
+    }
+
+    /// Returns the path to claim if `file`, which has one of the service's UIDs, is plausibly its data.
+    fn claim<'a>(
+        &self,
+        host: &Host,
+        file: &'a DataFile,
+        evidence: &Evidence<'_>,
+        known: &[&Path],
+    ) -> io::Result<Option<&'a Path>> {
+        let (uid, path) = (file.uid, file.path.as_path());
+        let (mut around, is_recent) = (self.around(path, known), evidence.is_recent(file.mtime));
+        if LOGIN_UIDS.contains(&uid) || !evidence.service.runs_as(uid) {
+            around.retain(|directory| {
+                host.accounts
+                    .iter()
+                    .all(|account| account.home != *directory)
+            });
+            let is_named = |directory: &&Path| {
+                evidence.is_namesake(directory) && (is_recent || !self.is_packaged)
+            };
+            let is_written = |path: &&Path| is_recent && evidence.is_compiled_in(path);
+            let named = around.iter().copied().find(is_named);
+            let mut inner = around.first().copied().into_iter().chain([path]);
+            return Ok(named
+                .or_else(|| inner.find(is_written))
+                .filter(|_| !file.is_empty));
+        }
+        let is_anothers = self.is_packaged
+            && (evidence.is_shared(uid) || !evidence.lists.owners(path).is_empty());
+        let is_its = match self.is_scratch || file.is_empty || is_anothers {
+            true => {
+                is_recent
+                    && (evidence.has_own_code || !evidence.is_shared(uid))
+                    && !(self.is_scratch && file.is_empty)
+            }
+            false => true,
+        };
+        let mut claimed = around.first().copied().unwrap_or(path);
+        for directory in around.into_iter().filter(|_| is_its) {
+            if host
+                .lstat(directory)?
+                .is_some_and(|inode| inode.uid() == uid)
+            {
+                claimed = directory;
+            }
+        }
+        Ok(is_its.then_some(claimed))
     }
 }
 
@@ -266,15 +317,13 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Finds the files outside the `known` paths that a service owns. Those of its system account are claimed in doubt,
-/// unless they are empty or in [`SCRATCH`]. In a package's directory they must not be the package's own,
-/// and no `staying` process may have that account. The others are more often another program's, and get notes.
+/// Claims in doubt the files outside the `known` paths that are plausibly a service's. The notes name the areas that are too large.
 pub(crate) fn of_service(
     host: &Host,
-    lists: &Lists,
-    (service, staying): (&Service<'_>, &[Process]),
+    evidence: &Evidence<'_>,
     known: &[&Path],
 ) -> io::Result<(Vec<Claim>, Vec<Found>)> {
+    let (lists, service) = (evidence.lists, evidence.service);
     let (mut claims, mut notes) = (Vec::<Claim>::new(), Vec::new());
     let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
@@ -285,52 +334,23 @@ pub(crate) fn of_service(
     let mut areas = areas(host, lists, &reader, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     for area in areas {
-        let mut cause = (!area.is_complete).then(|| "searched only in part".to_owned());
-        for DataFile {
-            path: file,
-            uid,
-            is_empty,
-        } in &area.files
-        {
-            if claims.iter().any(|claim| claim.item.covers(file)) {
+        for file in &area.files {
+            let is_candidate = (reader.uids.contains(&file.uid) || service.runs_as(file.uid))
+                && !evidence.holds(&file.path)
+                && !claims.iter().any(|claim| claim.item.covers(&file.path));
+            if !is_candidate {
                 continue;
             }
-            let is_anothers =
-                || staying.iter().any(|other| other.uid == *uid) || !lists.owners(file).is_empty();
-            if area.is_scratch
-                || *is_empty
-                || LOGIN_UIDS.contains(uid)
-                || !service.runs_as(*uid)
-                || area.is_packaged && is_anothers()
-            {
-                if SKELETON.contains(&name_of(file)) {
-                    continue;
-                }
-                if reader.uids.contains(uid) {
-                    cause.get_or_insert_with(|| format!("its account owns {}", file.display()));
-                }
-            } else {
-                let around = area.around(file, known);
-                let mut path = around.first().copied().unwrap_or(file.as_path());
-                for directory in around {
-                    if host
-                        .lstat(directory)?
-                        .is_some_and(|inode| inode.uid() == *uid)
-                    {
-                        path = directory;
-                    }
-                }
+            if let Some(path) = area.claim(host, file, evidence, known)? {
                 let mut claim = Claim::new(path, Sign::Read, REASON);
                 claim.item.doubt = Some(format!("{REASON}, but no setting names it"));
                 claims.push(claim);
             }
         }
-        notes.extend(cause.map(|cause| {
-            Found::new(
-                &DATA_UNCLAIMED,
-                format!("{} ({cause})", area.path.display()),
-            )
-        }));
+        if !area.is_complete {
+            let object = format!("{} (searched only in part)", area.path.display());
+            notes.push(Found::new(&DATA_UNCLAIMED, object));
+        }
     }
     Ok((claims, notes))
 }

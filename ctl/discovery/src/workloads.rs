@@ -6,6 +6,7 @@ use crate::claim::Sign;
 use crate::discovered::Discovery;
 use crate::discovered::Overrides;
 use crate::doubt::Rival;
+use crate::evidence::Evidence;
 use crate::host::Host;
 use crate::items::Facts;
 use crate::layout::classify;
@@ -77,13 +78,20 @@ pub(crate) fn service(
             .chain(of_rivals)
             .map(|item| &item.path);
         let known = Vec::from_iter(paths.chain(&discovery.workload.left).map(PathBuf::as_path));
-        let (doubtful, notes) =
-            unclaimed::of_service(host, &catalog.lists, (&service, &processes.staying), &known)?;
+        let references = References::of(host, &catalog, &service, &findings)?;
+        let evidence = Evidence::new(
+            host,
+            &catalog.lists,
+            &service,
+            &processes.staying,
+            references.has_own_code,
+        )?;
+        let (doubtful, notes) = unclaimed::of_service(host, &evidence, &known)?;
         if !doubtful.is_empty() {
             discovery = facts.settle([claims, doubtful].concat(), overrides)?;
         }
         discovery.found.extend(notes);
-        discovery.references = References::of(host, &catalog, &service, &findings)?;
+        discovery.references = references;
     }
     discovery.workload.name = unit.into();
     discovery.workload.unit = Some(unit.into());

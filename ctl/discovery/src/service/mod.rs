@@ -39,7 +39,7 @@ use std::path::PathBuf;
 pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID,StateDirectory,CacheDirectory,\
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
     Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
-    LogsDirectory,Conditions,Asserts,ImportCredential";
+    LogsDirectory,Conditions,Asserts,ImportCredential,InactiveExitTimestamp";
 /// Among the properties of a user's service: his home.
 pub(crate) const HOME: &str = "Home";
 const NOBODY: u32 = 65534;
@@ -100,7 +100,7 @@ impl Service<'_> {
     }
 
     /// Returns the name without instance and type.
-    fn prefix(&self) -> &str {
+    pub(crate) fn prefix(&self) -> &str {
         unit_name::local(self.unit)
             .trim_end_matches(".service")
             .split('@')

@@ -59,6 +59,8 @@ pub struct References {
     accounts: Vec<Account>,
     software: Software,
     checksum: u32,
+    /// Whether it runs code that no package has, whose needs pmig cannot know.
+    pub(crate) has_own_code: bool,
 }
 
 impl References {
@@ -76,6 +78,7 @@ impl References {
         Ok(Self {
             peers: Wanted::of_service(service.unit, &texts, has_own_code),
             checksum: texts.checksum(),
+            has_own_code,
             accounts: accounts::of(host, service, &texts)?,
             software: software::of(host, catalog, service, &findings.family, &texts)?,
         })
@@ -203,18 +206,27 @@ pub fn describe(
     Ok(())
 }
 
-/// Describes only the ports on which other hosts can reach a job. Returns `None` if it has none.
-pub fn describe_job(pids: &[u32]) -> io::Result<Option<Surroundings>> {
+/// Describes only the ports on which other hosts can reach a job, or a container that has `published` some. Returns `None` if it
+/// has none.
+pub fn describe_job(pids: &[u32], published: &[SocketAddr]) -> io::Result<Option<Surroundings>> {
     on_host(|host| {
         let exposed = Sockets::read(host)?.of(pids)?.exposed();
-        if exposed.is_empty() {
+        let published = Vec::from_iter(
+            published
+                .iter()
+                .filter(|address| !address.ip().is_loopback()),
+        );
+        if exposed.is_empty() && published.is_empty() {
             return Ok(None);
         }
         let firewall = Firewall::load()?;
         let describe = |(protocol, address)| firewall.describe(protocol, address, None);
+        let published = published
+            .into_iter()
+            .flat_map(|address| firewall.describe_published(*address));
         Ok(Some(Surroundings {
             addresses: firewall.addresses().collect(),
-            ports: exposed.into_iter().map(describe).collect(),
+            ports: exposed.into_iter().map(describe).chain(published).collect(),
             ..Surroundings::default()
         }))
     })

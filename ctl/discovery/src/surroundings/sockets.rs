@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
-/// From here on, a UDP socket without a peer is taken for a client's.
+/// From here on, a UDP socket without a peer is taken for no local server.
 const FIRST_EPHEMERAL_PORT: u16 = 32768;
 /// `__SO_ACCEPTCON`, as `/proc/net/unix` prints it.
 const UNIX_LISTENING: &str = "00010000";
@@ -45,7 +45,9 @@ impl Socket {
         };
         match self {
             Self::TcpListener(address) => local_port(address).map(Endpoint::Tcp),
-            Self::UdpServer(address) => local_port(address).map(Endpoint::Udp),
+            Self::UdpServer(address) => local_port(address)
+                .filter(|port| *port < FIRST_EPHEMERAL_PORT)
+                .map(Endpoint::Udp),
             Self::UnixListener(path) => Some(Endpoint::Unix(path.clone())),
             Self::Connection(_) => None,
         }
@@ -103,10 +105,10 @@ impl Sockets {
             }));
         }
         for table in tables::<UdpNetEntries>(["udp", "udp6"])? {
-            let servers = table.0.into_iter().filter(|entry| {
-                entry.remote_address.port() == 0
-                    && entry.local_address.port() < FIRST_EPHEMERAL_PORT
-            });
+            let servers = table
+                .0
+                .into_iter()
+                .filter(|entry| entry.remote_address.port() == 0);
             all.extend(servers.map(|entry| (entry.inode, Socket::UdpServer(entry.local_address))));
         }
         for line in pmig_sys::procfs::read_to_string(path::net("unix"))?.lines() {
@@ -143,7 +145,8 @@ impl Sockets {
         self.0.values().filter_map(Socket::endpoint).collect()
     }
 
-    /// Returns the protocols and addresses at which other hosts may reach them.
+    /// Returns the protocols and addresses at which other hosts may reach them. procfs does not tell the ports that
+    /// the kernel has chosen for UDP clients.
     pub(super) fn exposed(&self) -> BTreeSet<(&'static str, SocketAddr)> {
         let mut all = BTreeSet::new();
         for socket in self.0.values() {

@@ -248,8 +248,13 @@ impl HostMachine {
             selector.found.extend(lost_filters(&tree));
             let is_job = discovery.is_none() && !options.is_checkpoint;
             // Only root can read the firewall.
-            if is_job && !tree.inet_sockets.is_empty() && geteuid().is_root() {
-                ports = ports_of_job(pids).map_err(pmig_proto::system_error("the firewall"))?;
+            let published = container
+                .as_ref()
+                .map_or(&[][..], |container| &container.image.ports);
+            let has_ports = !tree.inet_sockets.is_empty() || !published.is_empty();
+            if is_job && has_ports && geteuid().is_root() {
+                ports = ports_of_job(pids, published)
+                    .map_err(pmig_proto::system_error("the firewall"))?;
             }
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
@@ -301,8 +306,8 @@ impl HostMachine {
 }
 
 /// See [`Survey::ports`].
-fn ports_of_job(pids: &[u32]) -> std::io::Result<Vec<u8>> {
-    match surroundings::describe_job(pids)? {
+fn ports_of_job(pids: &[u32], published: &[std::net::SocketAddr]) -> std::io::Result<Vec<u8>> {
+    match surroundings::describe_job(pids, published)? {
         Some(ports) => Ok(serde_json::to_vec(&ports)?),
         None => Ok(Vec::new()),
     }

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tells whether a service has written a file that nothing names, where its owner does not: root, a person or several services.
+
+use crate::dpkg::Lists;
+use crate::host::Host;
+use crate::layout::name_of;
+use crate::processes::Process;
+use crate::service::Service;
+use memchr::memmem;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::maps;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// What is known of a running service.
+pub(crate) struct Evidence<'a> {
+    pub(crate) lists: &'a Lists,
+    pub(crate) service: &'a Service<'a>,
+    /// See [`crate::surroundings::References`].
+    pub(crate) has_own_code: bool,
+    staying: &'a [Process],
+    /// The contents of its programs that no package has.
+    programs: Vec<Vec<u8>>,
+    /// The files that it has open for writing or mapped, which move with its processes.
+    held: BTreeSet<PathBuf>,
+}
+
+impl<'a> Evidence<'a> {
+    pub(crate) fn new(
+        host: &Host,
+        lists: &'a Lists,
+        service: &'a Service<'a>,
+        staying: &'a [Process],
+        has_own_code: bool,
+    ) -> io::Result<Self> {
+        let (mut programs, mut held) = (Vec::new(), BTreeSet::new());
+        for program in service.programs() {
+            if lists.owners(program).is_empty() && host.remote_mount(program)?.is_none() {
+                programs.extend(fs::read(host.reach(program)).unless_unreadable()?);
+            }
+        }
+        for process in &service.processes {
+            let text = maps::read(process.pid)
+                .unless_unreadable()?
+                .unwrap_or_default();
+            held.extend(maps::parse(&text).map(|mapping| mapping.name.into()));
+            held.extend(process.written.iter().cloned());
+        }
+        Ok(Self {
+            lists,
+            service,
+            has_own_code,
+            staying,
+            programs,
+            held,
+        })
+    }
+
+    pub(crate) fn holds(&self, file: &Path) -> bool {
+        self.held.contains(file)
+    }
+
+    /// Returns whether a process that stays runs as `uid`.
+    pub(crate) fn is_shared(&self, uid: u32) -> bool {
+        self.staying.iter().any(|process| process.uid == uid)
+    }
+
+    /// Returns whether a file with this mtime has been written since the service began to start.
+    pub(crate) fn is_recent(&self, mtime: i64) -> bool {
+        let start_us = self.service.setting("InactiveExitTimestamp").parse::<i64>();
+        start_us.is_ok_and(|start_us| start_us != 0 && mtime >= start_us / 1_000_000)
+    }
+
+    /// Returns whether `directory` has the name of the unit.
+    pub(crate) fn is_namesake(&self, directory: &Path) -> bool {
+        name_of(directory).trim_start_matches('.') == self.service.prefix()
+    }
+
+    /// Returns whether its programs contain `path`.
+    pub(crate) fn is_compiled_in(&self, path: &Path) -> bool {
+        let path = path.as_os_str().as_encoded_bytes();
+        self.programs
+            .iter()
+            .any(|code| memmem::find(code, path).is_some())
+    }
+}
