@@ -263,6 +263,8 @@ mod tests {
         servers: Vec<u32>,
         /// The members that are services of a user.
         of_user: Vec<u32>,
+        /// A service of a user without which no other moves.
+        backend: Option<u32>,
     }
 
     impl FakeHost {
@@ -346,6 +348,21 @@ mod tests {
             to: usize,
             _: bool,
         ) -> Result<Migrated, Failure> {
+            if let Some(backend) = self
+                .backend
+                .filter(|backend| members.iter().all(|(pid, _)| pid != backend))
+            {
+                let mut refusal = Found::new(
+                    &pmig_core::obstacle::surroundings::LOCAL_PEER,
+                    format!("TCP 80 (user@7/w{backend} listens there)"),
+                )
+                .report();
+                refusal.severity = pmig_proto::Severity::Refusal;
+                refusal
+                    .message
+                    .insert_str(0, &format!("w{}: ", members[0].0));
+                return Err(Failure::not_movable(vec![refusal]));
+            }
             let mut migrated = Migrated::default();
             for (pid, _) in members {
                 let moved = self.migrate_one(*pid, to).map_err(|mut failure| {
@@ -523,6 +540,18 @@ mod tests {
             let moved = report.processes.iter().map(|item| item.pid);
             assert_eq!(Vec::from_iter(moved), expected, "{of_user}");
         }
+    }
+
+    #[test]
+    fn a_proxy_leaves_together_with_the_service_of_a_user_behind_it() {
+        let host = FakeHost {
+            of_user: vec![6],
+            backend: Some(6),
+            servers: vec![5, 6],
+            ..FakeHost::default()
+        };
+        let report = plan_for(1, &[5, 6].map(contained), &host).run(&host);
+        assert_eq!((report.stayed(), host.tried()), (0, vec![(5, 0), (6, 0)]));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::report::Outcome;
 use pmig_agent::api::migrate::Migrated;
 use pmig_agent::retry::concerns_destination;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
+use pmig_core::obstacle::surroundings::LOCAL_PEER;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
 use pmig_host::unit_name;
@@ -106,9 +107,17 @@ impl<'a> Work<'a> {
             // The services of each user are a group of their own, so that he cannot hold back those of others.
             batch.sort_by_key(|item| user_of(item));
             let count = batch.partition_point(|item| user_of(item).is_none());
+            if count != 0 {
+                self.offer_group(&mut batch[..count], &destinations);
+            }
+            // Unless a system service needs one of them.
+            let needed = needed_users(&batch[..count], &batch[count..]);
+            let joins = |item: &Item| user_of(item).is_none_or(|uid| needed.contains(&uid));
+            batch.sort_by_key(|item| !joins(item));
+            let count = batch.partition_point(|item| joins(item));
             let (of_system, of_users) = batch.split_at_mut(count);
-            if !of_system.is_empty() {
-                self.offer_group(of_system, &destinations);
+            if !needed.is_empty() {
+                self.offer(of_system, destinations.clone());
             }
             if !of_users.is_empty() && of_system.iter().all(|item| !self.may_strand_clients(item)) {
                 for group in
@@ -322,6 +331,18 @@ impl<'a> Work<'a> {
 /// Returns the UID of the manager that has a member, if that is a user's.
 fn user_of(item: &Item) -> Option<u32> {
     unit_name::split(item.workload.as_deref()?).0
+}
+
+/// Returns the users who have a service among `of_users` for which the group `of_system` has stayed, as a proxy does for its backend.
+fn needed_users(of_system: &[&mut Item], of_users: &[&mut Item]) -> HashSet<u32> {
+    let obstacles = of_system.iter().flat_map(|item| &item.obstacles);
+    let peers =
+        Vec::from_iter(obstacles.filter(|peer| peer.refuses() && peer.code == LOCAL_PEER.code));
+    let is_peer = |name: &String| peers.iter().any(|peer| peer.object.contains(name));
+    let needed = of_users
+        .iter()
+        .filter(|item| has_stayed(of_system) && item.workload.iter().any(is_peer));
+    needed.filter_map(|item| user_of(item)).collect()
 }
 
 fn has_left(item: &Item) -> bool {
