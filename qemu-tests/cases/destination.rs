@@ -266,6 +266,12 @@ const LACKS: &[Lack] = &[
         ],
     },
     Lack {
+        code: "clock-skew",
+        need: "nothing",
+        both: "true",
+        change: ["date -s '1 hour'", "date -s '1 hour ago'"],
+    },
+    Lack {
         code: "tun-taken",
         need: "tun",
         both: "modprobe tun",

@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What users type, and what they read.
 
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
-
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
@@ -71,11 +68,6 @@ fn name_services(cluster: &Cluster) -> Result<()> {
 }
 
 fn texts(cluster: &Cluster) -> Result<()> {
-    // Guests that have run for long would otherwise add the note `clock-skew`.
-    cluster.in_each_guest(|_, guest| {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-        guest.run_ok(&format!("date -s @{}", now.as_secs_f64()))
-    })?;
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
 

@@ -6,6 +6,8 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Instant;
 
 use anyhow::ensure;
 use anyhow::Context;
@@ -35,8 +37,12 @@ pub(crate) fn slow_down(qemu: &mut Command, accel: Accel, mode: Mode) -> Result<
             Path::new(LIBRARY).exists(),
             "{VARIABLE} needs the package libfaketime"
         );
+        // A guest that starts later must be as far behind as the others, or pmig would refuse with `clock-skew`.
+        static FIRST_START: OnceLock<Instant> = OnceLock::new();
+        let elapsed = FIRST_START.get_or_init(Instant::now).elapsed();
+        let lag = (elapsed - elapsed / factor).as_secs();
         qemu.env("LD_PRELOAD", LIBRARY)
-            .env("FAKETIME", format!("+0 x{}", 1.0 / f64::from(factor)))
+            .env("FAKETIME", format!("-{lag} x{}", 1.0 / f64::from(factor)))
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "0");
     }
     Ok(())

@@ -73,9 +73,22 @@ pub(crate) fn tidy(cluster: &Cluster) -> Result<()> {
         .map(Running::pid)
         .collect();
     let mode = cluster.shape().mode;
-    cluster
-        .in_each_guest(|index, guest| tidy_guest(guest, mode, agents.get(index).copied()))
-        .map(drop)
+    cluster.in_each_guest(|index, guest| tidy_guest(guest, mode, agents.get(index).copied()))?;
+    align_clocks(cluster)
+}
+
+/// Advances the clocks of guests that have fallen behind, as a paused one does. They have no NTP.
+fn align_clocks(cluster: &Cluster) -> Result<()> {
+    const TOLERANCE_SECONDS: u64 = 10;
+    let times: Vec<u64> =
+        cluster.in_each_guest(|_, guest| Ok(guest.run_ok("date +%s")?.trim().parse()?))?;
+    let latest = times.iter().copied().max().unwrap_or(0);
+    for (guest, time) in cluster.guests().iter().zip(times) {
+        if latest - time > TOLERANCE_SECONDS {
+            guest.run_ok(&format!("date -s @{latest}"))?;
+        }
+    }
+    Ok(())
 }
 
 fn tidy_guest(guest: &Guest, mode: Mode, agent: Option<u32>) -> Result<()> {

@@ -30,8 +30,6 @@ def normalized(text: str) -> list[str]:
 
 
 def matches(expected: str, printed: str) -> bool:
-    # Guests have no NTP, and their clocks may start a second apart.
-    printed = re.sub(r".*\[clock-skew\]\n?", "", printed)
     pattern = "".join(r"(.*\n)*" if line == "…\n" else re.escape(line) for line in normalized(expected))
     return re.fullmatch(pattern, "".join(normalized(printed))) is not None
 

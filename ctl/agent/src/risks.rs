@@ -111,6 +111,8 @@ mod tests {
             obstacle::all().filter(|kind| kind.is_risk() && !OF_PEERS.contains(&kind.code)),
         );
         for code in [
+            "agent-confined",
+            "clock-skew",
             "directory-stays",
             "directory-not-served",
             "directory-local",

@@ -8,8 +8,8 @@ use pmig_core::obstacle::Obstacle;
 use pmig_host::found::Found;
 use pmig_wire::thread::RestartKind;
 
-/// Wall clock skew above which a note is reported, in nanoseconds. The hosts read their clocks at different times.
-const CLOCK_SKEW: u64 = 30_000_000_000;
+/// Wall clock skew above which leases and certificates are at risk, in nanoseconds. The hosts read their clocks at different times.
+const CLOCK_SKEW: u64 = 60_000_000_000;
 
 /// Returns the obstacles between the two hosts that apply to any process.
 ///
@@ -187,9 +187,9 @@ mod tests {
         assert_eq!(codes(|host| host.page_size = 65536), ["page-size"]);
         assert_eq!(codes(|host| host.cpu.model = "N".into()), [""; 0]);
         assert_eq!(codes(|host| host.harvested = 0), ["restart-unknown"]);
-        assert_eq!(codes(|host| host.clocks.realtime = 5_000_000_000), [""; 0]);
+        assert_eq!(codes(|host| host.clocks.realtime = 50_000_000_000), [""; 0]);
         assert_eq!(
-            codes(|host| host.clocks.realtime = 50_000_000_000),
+            codes(|host| host.clocks.realtime = 70_000_000_000),
             ["clock-skew"]
         );
     }

@@ -66,8 +66,8 @@ obstacles! {
     CPU_OLDER, Note, Both, "O15", "cpu-older",
         "the destination's CPU lacks {object}: only processes whose code does not use that can migrate there",
         "nothing to do: a process whose code uses that is refused";
-    CLOCK_SKEW, Note, Both, "T7", "clock-skew",
-        "the clocks of the two hosts differ by {object}",
+    CLOCK_SKEW, Risk, Both, "T7", "clock-skew",
+        "the clocks of the two hosts differ by {object}, so the time of day would jump",
         "synchronize both hosts with NTP (chrony, systemd-timesyncd)";
 
     // The destination host.
@@ -143,9 +143,9 @@ obstacles! {
     CAPABILITY_MISSING, Refusal, Destination, "T17", "capability-missing",
         "the destination's agent cannot grant the process {object}",
         "start the process without that privilege, or choose a host whose agent runs with it";
-    AGENT_CONFINED, Note, Destination, "T17", "agent-confined",
-        "the process inherits the sandbox of the destination's agent: {object}",
-        "that is the policy of the destination: see the drop-ins of its pmig-agent.service";
+    AGENT_CONFINED, Risk, Destination, "T17", "agent-confined",
+        "the process would inherit the sandbox of the destination's agent: {object}",
+        "remove that setting from the drop-ins of pmig-agent.service there, or choose another host";
     MAPPING_LIMIT, Refusal, Destination, "M1", "mapping-limit",
         "the process has more memory mappings than the destination allows: {object}",
         "raise the sysctl vm.max_map_count on the destination";

@@ -78,7 +78,7 @@ obstacles! {
         "{object} is copied, unless the destination has the same",
         "nothing to do; with --leave-dir it gets the destination's own";
     DATA_UNCLAIMED, Note, Source, "F2", "data-unclaimed",
-        "{object} stays on this host, since no setting or open file of the service names it",
+        "{object} has too many files to be searched for data of the service, and stays on this host",
         "--copy-dir takes it along, and --leave-dir silences this note";
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
@@ -268,8 +268,8 @@ obstacles! {
         "{object} has keys in a thread or process keyring, or a keyring that its threads share",
         "keys cannot be migrated; revoke them with keyctl, or start it with KeyringMode=inherit";
     SESSION_KEYRING, Risk, Source, "T17", "session-keyring",
-        "{object} has its Kerberos tickets in a kernel keyring, which stays on this host",
-        "start it with a credential cache in a file (KRB5CCNAME=FILE:PATH)";
+        "a kernel keyring stays on this host, with {object}",
+        "keep the secret in a file (for Kerberos, KRB5CCNAME=FILE:PATH), or remove the key with keyctl unlink";
     SCHED_SPECIAL, Refusal, Source, "T15", "scheduling-class",
         "{object} uses the sched_ext scheduling class",
         "give it a normal or real-time policy with chrt";
