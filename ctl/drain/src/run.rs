@@ -358,9 +358,6 @@ mod tests {
                 )
                 .report();
                 refusal.severity = pmig_proto::Severity::Refusal;
-                refusal
-                    .message
-                    .insert_str(0, &format!("w{}: ", members[0].0));
                 return Err(Failure::not_movable(vec![refusal]));
             }
             let mut migrated = Migrated::default();
