@@ -230,13 +230,13 @@ impl<'a> ArrivalPlan<'a> {
 mod tests {
     use super::*;
     use pmig_host::workload::Workload;
-    use pmig_state::image::data;
+    use pmig_state::codec::tree::TreeCodec;
     use pmig_state::image::tree::Tree;
 
     #[test]
     fn flags_for_data_need_a_workload() {
         let mut tree = Tree::default();
-        data::set_workload(&mut tree, Some(Workload::default()));
+        tree.workload = Some(Workload::default());
         let survey = Survey {
             records: tree.to_records(),
             ..Survey::default()

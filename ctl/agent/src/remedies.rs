@@ -7,6 +7,7 @@ use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_host::workload::Workload;
 use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::data;
 use pmig_state::image::tree::Tree;
 

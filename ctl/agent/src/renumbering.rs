@@ -11,6 +11,7 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::data;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts::renumber;
@@ -84,7 +85,7 @@ impl Renumbering {
             let digest = digest.unless_gone().map_err(system_error("the data"))?;
             item.digest = digest.flatten();
         }
-        data::set_workload(&mut tree, workload);
+        tree.workload = workload;
         Ok(Cow::Owned(Survey {
             records: tree.to_records(),
             ..survey.clone()

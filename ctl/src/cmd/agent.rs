@@ -27,7 +27,7 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
-use pmig_state::restorer;
+use pmig_state::undo;
 use pmig_switchover::Workloads;
 use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;
@@ -101,7 +101,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         .context("cannot mark this host as drained")?;
     let faults = Faults::new(arguments.fault.clone());
     let agent = Agent::new(machine.into(), transport, journal, options, faults);
-    restorer::undo::clean_up();
+    undo::clean_up();
     agent.recover()?;
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
     if trust().is_some_and(|trust| trust.exists()) {

@@ -8,11 +8,11 @@ use crate::files::deltas::Deltas;
 use crate::files::staging::StagedFiles;
 use crate::files::stamp::Stamp;
 use crate::files::stream;
+use crate::fixtures;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files;
 use crate::resources::private_copies::transfer;
-use crate::restorer::testing;
 use nix::fcntl::FallocateFlags;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_checkpoint::format::Description;
@@ -160,12 +160,13 @@ impl Job {
 
     fn capture(&mut self, flags: u32) -> Tree {
         self.budget = 0;
-        let mut tree = testing::image(std::process::id());
-        let id = testing::add_file(&mut tree, FileKind::Regular, self.file.path(), flags);
-        testing::add_descriptor(&mut tree, self.file.as_raw_fd() as u32, id, 0);
+        let mut tree = fixtures::image(std::process::id());
+        let id = fixtures::add_file(&mut tree, FileKind::Regular, self.file.path(), flags);
+        fixtures::add_descriptor(&mut tree.processes[0], self.file.as_raw_fd() as u32, id, 0);
         if self.mapping.is_some() {
             let shared = vma::SHARED | vma::WRITE;
-            testing::add_vma(&mut tree, 1 << 30, MAX_SIZE / PAGE, shared).file = id.into();
+            fixtures::add_vma(&mut tree.processes[0], 1 << 30, MAX_SIZE / PAGE, shared).file =
+                id.into();
         }
         let mut contents = Contents::new_zeroed();
         contents.file.set(id);

@@ -4,7 +4,6 @@
 #![forbid(unsafe_code)]
 
 // Each paragraph is a floor, which imports only from those before it.
-pub mod error;
 mod parallel;
 pub mod user;
 
@@ -26,20 +25,25 @@ pub mod engine;
 
 pub mod resources;
 
-pub mod checkpoint;
 pub mod memory;
 pub mod prepared_namespaces;
 mod registry;
+mod shmem_writer;
 
-mod codec;
+pub mod codec;
 pub mod doctor;
+pub mod host_check;
+pub mod undo;
 
 pub mod admission;
 pub mod authz;
 pub mod capture;
+pub mod checkpoint;
 pub mod restorer;
 
 #[cfg(test)]
 mod copier_tests;
+#[cfg(test)]
+mod fixtures;
 #[cfg(test)]
 mod golden;

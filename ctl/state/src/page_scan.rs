@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the pages to send, with `PAGEMAP_SCAN`.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::ranges::join;

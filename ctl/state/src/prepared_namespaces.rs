@@ -98,21 +98,17 @@ pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselE
     })
 }
 
-impl PreparedNamespaces {
-    /// Returns the mount namespace of the thread `tid`, if it is [inherited](mounts::capture::is_inherited).
-    pub fn inherited(tid: u32) -> io::Result<Option<Self>> {
-        let mounts = pmig_sys::setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNS)?;
-        // The thread may have left it for one that is not.
-        let owner = File::from(pmig_sys::namespace::users(mounts.as_fd())?).metadata()?;
-        if owner.ino() != u64::from(HostNamespaces::own().user)
-            || !mounts::capture::is_inherited(tid)
-        {
-            return Ok(None);
-        }
-        Ok(Some(Self {
-            view: Arc::new(NamespaceView::new(Some((&mounts, &[][..])), Vec::new())?),
-            mounts: Some(mounts.into()),
-            client: None,
-        }))
+/// Returns the mount namespace of the thread `tid`, if it is [inherited](mounts::capture::is_inherited).
+pub fn inherited(tid: u32) -> io::Result<Option<PreparedNamespaces>> {
+    let mounts = pmig_sys::setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNS)?;
+    // The thread may have left it for one that is not.
+    let owner = File::from(pmig_sys::namespace::users(mounts.as_fd())?).metadata()?;
+    if owner.ino() != u64::from(HostNamespaces::own().user) || !mounts::capture::is_inherited(tid) {
+        return Ok(None);
     }
+    Ok(Some(PreparedNamespaces {
+        view: Arc::new(NamespaceView::new(Some((&mounts, &[][..])), Vec::new())?),
+        mounts: Some(mounts.into()),
+        client: None,
+    }))
 }

@@ -230,7 +230,10 @@ const _: fn(&Tree) = |tree| {
         container: _,
         landlock: _,
         homefs: _,
-        parts: _,
+        mount_xattrs: _,
+        socket_links: _,
+        workload: _,
+        selinux: _,
         // These are checked by path.
         files: _,
         socket_states: _,
@@ -275,6 +278,16 @@ const _: fn(&Tree) = |tree| {
         io_contexts: _,
         nodes: _,
         labels: _,
+        skipped: _,
+        stored_ids: _,
+        claimed_locks: _,
+        bind_digests: _,
+        shares: _,
+        namespace_causes: _,
+        streams: _,
+        accounts: _,
+        cpu_origin: _,
+        file_rules: _,
     } = tree;
 };
 

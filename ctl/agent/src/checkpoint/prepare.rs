@@ -38,7 +38,9 @@ use pmig_state::checkpoint::put_back::Rewind;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::rewind::Policy;
 use pmig_state::checkpoint::unsaved_files;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::compat::compare;
+use pmig_state::host_check;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
@@ -49,7 +51,6 @@ use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::private_copies::checkpoint::SavedFiles;
 use pmig_state::resources::ties;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
-use pmig_state::restorer;
 use pmig_state::user::User;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -145,7 +146,7 @@ fn check_in_container(
     let view = NamespaceView::of(process_tree::first_alive(pid), true)
         .map_err(system_error("the namespaces of the container"))?;
     let _view = enter(view.as_ref())?;
-    let findings = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
+    let findings = host_check::check(&tree, CaptureMode::Running, 0).into_iter();
     Ok(findings.map(|finding| found(finding).report()).collect())
 }
 

@@ -29,7 +29,7 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
-use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_state::prepared_namespaces;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
 use pmig_sys::process;
@@ -156,7 +156,7 @@ pub(crate) fn restore(
         .map(|uid| users::admit(agent, uid, PEER))
         .transpose()?;
     let user = admitted.as_ref();
-    let mounts = uid.map_or(Ok(None), |_| PreparedNamespaces::inherited(caller.pid));
+    let mounts = uid.map_or(Ok(None), |_| prepared_namespaces::inherited(caller.pid));
     let mounts = mounts
         .map_err(system_error("the mount namespace of the caller"))?
         .map(Arc::new);

@@ -65,13 +65,14 @@ use pmig_runtime::lifecycle::supervisor;
 use pmig_state::admission::detached_helpers;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::unrestorable;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
+use pmig_state::prepared_namespaces;
 use pmig_state::resources::file_rules::listing;
 use pmig_state::resources::ties;
 use pmig_state::user::User;
-use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_switchover::DepartureGuard;
 use pmig_sys::procfs;
 use pmig_sys::procfs::system::available_memory;
@@ -241,7 +242,10 @@ impl Save<'_> {
             }
             if let Some(user) = self.user {
                 rewind::plan_unchanged(&mut tree);
-                all.extend(user.judge(&tree.to_records())?);
+                all.extend(pmig_state::authz::selection::judge(
+                    user,
+                    &tree.to_records(),
+                )?);
             }
         }
         // The first checkpoint of a schedule has decided for the others.
@@ -420,7 +424,7 @@ impl Save<'_> {
 
     fn try_restore(&self, tree: Tree, owner: Option<&User>) -> Result<(), Failure> {
         let mounts = self.user.map_or(Ok(None), |_| {
-            PreparedNamespaces::inherited(process_tree::first_alive(self.job.pid))
+            prepared_namespaces::inherited(process_tree::first_alive(self.job.pid))
         });
         let mounts = mounts.map_err(system_error("the mount namespace of the job"))?;
         let _view = enter(mounts.as_ref().map(|own| own.view.as_ref()))?;

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use pmig_host::workload::Member;
 use pmig_host::workload::Workload;
 use pmig_proto::Target;
-use pmig_state::image::data;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::tree::Tree;
 
 pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
@@ -42,13 +42,10 @@ pub(super) fn records(plan: &Plan) -> Vec<u8> {
         ..Member::default()
     });
     let mut tree = Tree::default();
-    data::set_workload(
-        &mut tree,
-        Some(Workload {
-            name: member.name.clone(),
-            group: group.collect(),
-            ..Workload::default()
-        }),
-    );
+    tree.workload = Some(Workload {
+        name: member.name.clone(),
+        group: group.collect(),
+        ..Workload::default()
+    });
     tree.to_records()
 }

@@ -13,6 +13,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_runtime::targets;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;

@@ -18,6 +18,8 @@ use pmig_runtime::runtime::Job;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::PageCache;
+use pmig_state::resources::inet;
+use pmig_state::undo;
 use pmig_state::undo_log::placement;
 use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
@@ -124,15 +126,15 @@ impl HostMachine {
             }
             if runs(migration) {
                 placement::recover(&mut undo_log);
-                undo_log.announce(self.open()?.as_mut());
+                inet::undo::announce(&undo_log, self.open()?.as_mut());
                 self.resume_arrival(migration, &undo_log.runtime_entries());
-                undo_log.settle();
+                undo::settle(&mut undo_log);
             } else {
                 tracing::warn!(%migration, "removing staged files that the previous agent left behind");
                 let remains = self.resume_removal(&undo_log.runtime_entries());
                 lock(&self.remains).extend(remains.map(|note| (migration, note)));
                 self.withdraw_volumes(migration);
-                undo_log.discard_outside();
+                undo::discard_outside(&mut undo_log);
             }
             self.transition(migration, Role::Destination)
                 .report(0, &take_failures(&mut undo_log));

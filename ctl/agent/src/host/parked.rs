@@ -32,6 +32,9 @@ use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::resources::container;
+use pmig_state::resources::inet;
+use pmig_state::resources::netns;
+use pmig_state::undo;
 use pmig_state::undo_log::placement;
 use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
@@ -130,9 +133,9 @@ impl HostParked {
     /// Gives the processes their addresses, files, relay and supervisor. The calling thread must be in their view.
     fn put_in_place(&mut self) -> Result<(), Failure> {
         // First, while nothing else has changed: without its addresses the process would be unreachable.
-        let received = self.undo_log.receive_addresses();
+        let received = inet::undo::receive_addresses(&mut self.undo_log);
         received.map_err(failure(FailureCode::SystemError))?;
-        let plugged = self.undo_log.plug_in();
+        let plugged = netns::undo::plug_in(&self.undo_log);
         plugged.map_err(failure(FailureCode::SystemError))?;
         placement::place_all(&mut self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
         // Processes that resume on the source have left no new stale copies.
@@ -255,7 +258,7 @@ impl Parked for HostParked {
         }
         placement::hide_backups(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
-        self.undo_log.announce(self.kernel.as_mut());
+        inet::undo::announce(&self.undo_log, self.kernel.as_mut());
         self.kernel.thaw(self.session)?;
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
@@ -267,7 +270,7 @@ impl Parked for HostParked {
         self.spent = None;
         // The processes run, so a failure is only reported.
         let _ = self.switch_over(true);
-        self.undo_log.settle();
+        undo::settle(&mut self.undo_log);
         self.ties
             .report(self.pid, &take_failures(&mut self.undo_log));
         adapters::notify(Event::Thawed, &mut self.supervisor);
@@ -282,8 +285,7 @@ impl Parked for HostParked {
             self.undo_log.doom(id.clone());
         }
         // Before the module unblocks packets: this host no longer knows the connections.
-        self.undo_log
-            .release_addresses(process_tree::first_alive(self.pid));
+        netns::undo::release_addresses(&self.undo_log, process_tree::first_alive(self.pid));
         if self.arrives {
             self.machine.withdraw_volumes(self.ties.key().0);
         }
@@ -297,7 +299,7 @@ impl Parked for HostParked {
         match enter(self.view.as_deref()) {
             // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
-                self.undo_log.discard();
+                undo::discard(&mut self.undo_log);
                 self.ties
                     .report(self.pid, &take_failures(&mut self.undo_log));
                 if let Some(id) = self.supervisor.container_id() {
@@ -345,7 +347,7 @@ impl Parked for HostParked {
         self.ties.report(self.pid, &self.supervisor.failures);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());
         let remains = removal.and_then(|removal| set_aside::report(removal.finish()));
-        self.undo_log.discard();
+        undo::discard(&mut self.undo_log);
         let unfinished = early
             .unwrap_or_else(|| self.switch_over(false))
             .map_err(pmig_proto::system_error("the record of the switchover"))?;

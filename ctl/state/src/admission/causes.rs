@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the refusal of a namespace its actual cause and remedy, in place of the table's list of possible ones.
 
-use crate::engine::cause::Cause;
-use crate::engine::cause::Causes;
+use crate::image::cause::Cause;
+use crate::image::cause::Causes;
 use crate::image::tree::Tree;
 use crate::resources::namespaces;
 use pmig_core::obstacle::source;
@@ -39,7 +39,7 @@ impl NamespaceCauses {
     pub fn of(tree: &Tree) -> Self {
         let processes = tree.processes.iter();
         Self {
-            causes: tree.parts.get::<Causes>().cloned().unwrap_or_default(),
+            causes: tree.namespace_causes.clone(),
             root_pid: tree.first().map_or(0, |root| root.host_pid()),
             namespaces: processes
                 .map(|image| (image.host_pid(), image.namespaces))

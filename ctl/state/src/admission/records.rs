@@ -232,6 +232,7 @@ fn printable(path: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;
     use crate::image::tree::Tree;

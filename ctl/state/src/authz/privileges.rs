@@ -174,7 +174,7 @@ pub(crate) mod tests {
             (NO_NEW_PRIVS, ""),
         ] {
             let confined = |tree: &mut Tree| {
-                tree.landlock = crate::resources::landlock::codec::tests::tree().landlock;
+                tree.landlock = crate::fixtures::landlock_tree().landlock;
                 tree.processes[0].threads[0].thread.flags.set(flags);
             };
             assert_eq!(found(confined), expected);

@@ -11,9 +11,9 @@ mod shortage_tests;
 mod tests;
 
 use crate::engine::stage::Capture;
-use crate::error::CaptureError;
-use crate::files::credentials::assume_user;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::credentials::assume_user;
+use crate::image::error::CaptureError;
 use crate::image::limits::MAX_RANGES;
 use crate::image::process::Image;
 use crate::image::tree::Tree;

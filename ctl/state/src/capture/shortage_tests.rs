@@ -6,12 +6,12 @@ use crate::compat::vdso_code::Code;
 use crate::files::manifest;
 use crate::files::stale_copies;
 use crate::files::trees::restore::written_files_except;
+use crate::fixtures;
 use crate::image::capture_mode::CaptureMode;
 use crate::resources::files::ownership;
 use crate::resources::membership;
 use crate::resources::namespaces;
 use crate::resources::sysv;
-use crate::restorer::testing;
 use crate::sysctls;
 use pmig_host::addresses;
 use pmig_host::namespaces::HostNamespaces;
@@ -37,12 +37,15 @@ fn assert_emfile<T: Debug, E: Debug>(result: Result<T, E>) {
 fn capture_without_file_descriptors() {
     let own = std::process::id();
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let mut tree = testing::image(own);
-    tree.namespaces = HostNamespaces::own().into();
-    let user = tree.threads[0].credentials.as_mut().expect("credentials");
+    let mut tree = fixtures::image(own);
+    tree.processes[0].namespaces = HostNamespaces::own().into();
+    let user = tree.processes[0].threads[0]
+        .credentials
+        .as_mut()
+        .expect("credentials");
     user.credentials.fsuid.set(1000);
-    let id = testing::add_file(&mut tree, FileKind::Regular, file.path(), open::READ);
-    testing::add_descriptor(&mut tree, file.as_raw_fd() as u32, id, 0);
+    let id = fixtures::add_file(&mut tree, FileKind::Regular, file.path(), open::READ);
+    fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
     let resource = linux_raw_sys::general::RLIMIT_NOFILE;
     let (_, hard) = process::limit(0, resource).expect("a limit");
     process::set_limit(0, resource, 0, hard).expect("set");

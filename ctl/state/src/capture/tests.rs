@@ -3,6 +3,7 @@
 
 use crate::capture::*;
 use crate::compat::facts;
+use crate::fixtures::*;
 use crate::image::pipe::PipeBytes;
 use crate::page_scan::scan;
 use crate::page_scan::scan_pages;
@@ -54,7 +55,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
     let mut image = image(free_pid(1));
     let sparse = 0x1000_0000_0000;
     add_vma(
-        &mut image,
+        &mut image.processes[0],
         sparse,
         (64 << 30) / PAGE,
         RW | vma::NORESERVE | vma::NOHUGEPAGE,
@@ -63,7 +64,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
     let path = directory.path().join("mapped");
     fs::write(&path, vec![7u8; 16384]).expect("write");
     let file = add_file(&mut image, FileKind::Regular, &path, open::READ);
-    add_vma(&mut image, 0x6100_0000, 4, RW | vma::FILE)
+    add_vma(&mut image.processes[0], 0x6100_0000, 4, RW | vma::FILE)
         .file
         .set(file);
     let shared = add_file(
@@ -80,7 +81,9 @@ fn only_pages_with_contents_are_found_and_quickly() {
         .size
         .set(8 * PAGE);
     let flags = RW | vma::SHARED | vma::SHARED_ANONYMOUS;
-    add_vma(&mut image, 0x6200_0000, 8, flags).file.set(shared);
+    add_vma(&mut image.processes[0], 0x6200_0000, 8, flags)
+        .file
+        .set(shared);
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
     let pid = vessel.pid();
@@ -98,7 +101,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
         .expect("read");
     memory.read_exact_at(&mut byte, 0x6100_0000).expect("read");
     let start = Instant::now();
-    let found = ranges(&scan_pages(&image).expect("scan"));
+    let found = ranges(&scan_pages(&image.processes[0]).expect("scan"));
     let elapsed = start.elapsed();
     println!("scan: {elapsed:?}");
     assert_eq!(
@@ -119,7 +122,7 @@ fn only_pages_with_contents_are_found_and_quickly() {
     };
     let valid = earlier.within(std::slice::from_ref(&(sparse..sparse + (64 << 30))));
     assert_eq!(
-        ranges(&scan(&image, &valid).expect("scan")),
+        ranges(&scan(&image.processes[0], &valid).expect("scan")),
         [
             0x6100_1000..0x6100_2000,
             sparse + PAGE..sparse + 3 * PAGE,
@@ -148,7 +151,7 @@ fn pipes_are_read_without_being_consumed() {
             .file
             .special
             .set(1 << 20);
-        add_descriptor(&mut image, end + 2, end, 0);
+        add_descriptor(&mut image.processes[0], end + 2, end, 0);
         ends.push(end);
     }
     let long: Vec<u8> = (0..700_000u32).map(|number| number as u8).collect();
@@ -207,7 +210,7 @@ fn files_are_settled() {
             path,
             open::READ | open::WRITE,
         );
-        add_descriptor(&mut image, file, file, 0);
+        add_descriptor(&mut image.processes[0], file, file, 0);
         file
     });
     let cwd = add_file(
@@ -216,7 +219,7 @@ fn files_are_settled() {
         directory.path(),
         open::NOT_A_DESCRIPTOR,
     );
-    image.process.working_directory.set(cwd);
+    image.processes[0].process.working_directory.set(cwd);
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
     fs::write(&log, b"0123456789").expect("write");
@@ -261,10 +264,10 @@ fn event_files_are_captured_as_they_were_restored() {
     let timers = [(); 5].map(|()| add_file(&mut image, FileKind::Timerfd, none, both));
     let set = add_file(&mut image, FileKind::Epoll, none, both);
     for (fd, file) in [(3, count), (30, count), (4, signals), (6, set)] {
-        add_descriptor(&mut image, fd, file, 0);
+        add_descriptor(&mut image.processes[0], fd, file, 0);
     }
     for (fd, file) in (10..).zip(timers) {
-        add_descriptor(&mut image, fd, file, 0);
+        add_descriptor(&mut image.processes[0], fd, file, 0);
     }
     image.eventfds.push(Eventfd {
         file: count.into(),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns a checkpoint into the data stream that the source of a migration sends ([`pmig_wire::pages`]).
 
+use crate::codec::tree::TreeCodec;
 use crate::files::blocks::BlockRequest;
 use crate::files::stream::header;
 use crate::files::stream::send_end;

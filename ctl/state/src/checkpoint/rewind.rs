@@ -278,8 +278,7 @@ fn mark_lookalikes(checkpoint: &Checkpoint, tree: &mut Tree) {
             digest,
             ..Fingerprint::default()
         };
-        tree.parts
-            .get_mut::<FileRules>()
+        tree.file_rules
             .add(id, Rule::Contents(fingerprint));
     }
 }

@@ -466,7 +466,7 @@ pub(crate) fn is_of_process(kind: Kind) -> bool {
     let payload = Sharing::new_zeroed();
     let mut buffer = crate::image::records::Buffer::default();
     buffer.record(&payload, &[]);
-    let record = Reader::new(buffer.bytes()).next().expect("a record");
+    let record = Reader::new(&buffer.0).next().expect("a record");
     let mut record = record.expect("a good record");
     record.kind = kind;
     matches!(kind, Kind::Process | Kind::Zombie)

@@ -173,7 +173,7 @@ fn process(buffer: &mut Buffer, image: &Image) {
     }
 }
 
-/// See [`Tree::restore_records`].
+/// See [`restore_records`](crate::codec::tree::TreeCodec::restore_records).
 pub(crate) fn restore_records(
     tree: &Tree,
     process: &ModuleRecords<'_>,

@@ -4,6 +4,6 @@
 pub(crate) mod decode;
 pub(crate) mod encode;
 #[cfg(test)]
-pub(crate) mod tests;
-pub(crate) mod tree;
+mod tests;
+pub mod tree;
 pub(crate) mod validate;

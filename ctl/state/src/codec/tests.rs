@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests that images survive a round trip and that invalid record streams are rejected.
 
+use crate::codec::tree::TreeCodec;
+use crate::fixtures::file;
 use crate::image::error::ImageError;
 use crate::image::fdtable::UnsharedThread;
-use crate::image::file::OpenFile;
 use crate::image::pipe::PipeBytes;
 use crate::image::process::Image;
 use crate::image::thread::Filter;
@@ -23,7 +24,6 @@ use pmig_wire::event::Signalfd;
 use pmig_wire::event::Timerfd;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
-use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::PipeData;
@@ -93,15 +93,6 @@ fn with<T: Payload>(image: &Tree, payload: &T, tail: &[u8]) -> Result<Tree, Imag
     Tree::from_records(&bytes.0)
 }
 
-pub(crate) fn file(id: u32, kind: FileKind, path: &str) -> OpenFile {
-    let mut file = File::new_zeroed();
-    file.id.set(id);
-    file.kind.set(kind as u16);
-    file.inode.set(1000 + u64::from(id));
-    let path = path.as_bytes().to_vec();
-    OpenFile { file, path }
-}
-
 fn mapping(start: u64, end: u64, flags: u64, file: u32) -> Vma {
     let mut one = Vma::new_zeroed();
     one.start.set(start);
@@ -153,7 +144,7 @@ prop_compose! {
         image.files = (1..).zip(&paths).map(|(id, path)| file(id, FileKind::Regular, path)).collect();
         let pipe = image.files.len() as u32 + 1;
         image.files.push(file(pipe, FileKind::Pipe, ""));
-        image.process.executable.set(1);
+        image.processes[0].process.executable.set(1);
         let [counts, signals_of, timers, set] = [1, 2, 3, 4].map(|number| pipe + number);
         image.files.push(file(counts, FileKind::Eventfd, ""));
         image.files.push(file(signals_of, FileKind::Signalfd, ""));
@@ -194,34 +185,34 @@ prop_compose! {
             let start = address + gap * 4096;
             address = start + size * 4096;
             let flags = vma::READ | if backed { vma::FILE } else { 0 };
-            image.vmas.push(mapping(start, address, flags, backed.into()));
+            image.processes[0].vmas.push(mapping(start, address, flags, backed.into()));
         }
         for (fd, (file, cloexec)) in fds {
             let mut descriptor = Descriptor::new_zeroed();
             descriptor.fd.set(fd);
             descriptor.file.set(1 + (file % image.files.len()) as u32);
             descriptor.flags.set(cloexec.into());
-            image.descriptors.push(descriptor);
+            image.processes[0].descriptors.push(descriptor);
         }
         let inode = 1000 + u64::from(pipe);
         image.pipe_data = data.into_iter().map(|bytes| PipeBytes { inode, bytes }).collect();
         for number in extra {
-            let mut thread = image.threads[0].clone();
+            let mut thread = image.processes[0].threads[0].clone();
             thread.thread.tid.set(pid + number);
             thread.credentials = None;
-            image.threads.push(thread);
+            image.processes[0].threads.push(thread);
         }
-        if let Some(last) = image.threads.get(1..).and_then(|rest| rest.last()) {
+        if let Some(last) = image.processes[0].threads.get(1..).and_then(|rest| rest.last()) {
             let mut apart = Apart::new_zeroed();
             apart.tid = last.thread.tid;
             apart.descriptors = last.thread.tid;
             apart.directories.set(if groups.is_empty() { 0 } else { last.tid() });
-            let descriptors = image.descriptors.clone();
-            image.apart.push(UnsharedThread { apart, descriptors, locks: Vec::new() });
+            let descriptors = image.processes[0].descriptors.clone();
+            image.processes[0].apart.push(UnsharedThread { apart, descriptors, locks: Vec::new() });
         }
-        let count = image.threads.len() as u32;
-        image.process.threads.set(count);
-        for thread in &mut image.threads {
+        let count = image.processes[0].threads.len() as u32;
+        image.processes[0].process.threads.set(count);
+        for thread in &mut image.processes[0].threads {
             for note in [NOTE_PRSTATUS, NOTE_XSTATE] {
                 let mut registers = Registers::new_zeroed();
                 registers.tid = thread.thread.tid;
@@ -240,14 +231,14 @@ prop_compose! {
             dispatch.tid = thread.thread.tid;
             thread.dispatch = Some(dispatch);
         }
-        let own: Vec<Segment> = image.threads.iter().map(|one| segment(one.tid(), 12)).collect();
-        image.segments.push(segment(0, 8191));
-        image.segments.extend(own);
-        image.threads[0].credentials.as_mut().expect("made with them").groups = groups;
-        for id in 1..image.threads.len() as u32 {
-            image.filters.push(filter(id, id / 2, bytes.len() / 8 + 1));
+        let own: Vec<Segment> = image.processes[0].threads.iter().map(|one| segment(one.tid(), 12)).collect();
+        image.processes[0].segments.push(segment(0, 8191));
+        image.processes[0].segments.extend(own);
+        image.processes[0].threads[0].credentials.as_mut().expect("made with them").groups = groups;
+        for id in 1..image.processes[0].threads.len() as u32 {
+            image.processes[0].filters.push(filter(id, id / 2, bytes.len() / 8 + 1));
         }
-        for (id, thread) in (0..).zip(&mut image.threads) {
+        for (id, thread) in (0..).zip(&mut image.processes[0].threads) {
             let mode = if id == 0 { STRICT } else { FILTER };
             thread.seccomp = Some(restricted(thread.tid(), mode, id));
         }
@@ -255,22 +246,22 @@ prop_compose! {
             let mut action = Action::new_zeroed();
             action.signal.set(signal);
             action.handler.set(1);
-            image.actions.push(action);
+            image.processes[0].actions.push(action);
             let mut pending = Pending::new_zeroed();
             pending.siginfo[0] = signal as u8;
             assert_eq!(pending.siginfo.len(), SIGINFO_SIZE);
-            image.pending.push(pending);
+            image.processes[0].pending.push(pending);
         }
         let mut timer = PosixTimer::new_zeroed();
         timer.id.set(pid);
         timer.clock.set(1);
         timer.base.set(1);
         timer.signal.set(14);
-        image.posix_timers.push(timer);
-        image.interval_timers.push(IntervalTimer::new_zeroed());
-        image.process.chooses_timer_ids = u8::from(pid % 2 == 0);
-        image.usage = Some(ProcessUsage::new_zeroed());
-        image.auxv = vec![3; 48];
+        image.processes[0].posix_timers.push(timer);
+        image.processes[0].interval_timers.push(IntervalTimer::new_zeroed());
+        image.processes[0].process.chooses_timer_ids = u8::from(pid % 2 == 0);
+        image.processes[0].usage = Some(ProcessUsage::new_zeroed());
+        image.processes[0].auxv = vec![3; 48];
         image
     }
 }
@@ -330,9 +321,9 @@ fn duplicate_records_are_refused() {
             "{result:?}"
         );
     };
-    assert!(with(&image, &image.process, &[]).is_err());
-    twice(with(&image, &image.clocks, &[]));
-    twice(with(&image, &image.threads[0].thread, &[]));
+    assert!(with(&image, &image.processes[0].process, &[]).is_err());
+    twice(with(&image, &image.processes[0].clocks, &[]));
+    twice(with(&image, &image.processes[0].threads[0].thread, &[]));
 }
 
 #[test]
@@ -359,10 +350,10 @@ fn unshared_thread_state_is_validated() {
     let mut image = Tree::from(Image::empty(5));
     image.files.push(file(1, FileKind::Directory, "/"));
     for tid in [6, 7] {
-        let mut thread = image.threads[0].clone();
+        let mut thread = image.processes[0].threads[0].clone();
         thread.thread.tid.set(tid);
         thread.credentials = None;
-        image.threads.push(thread);
+        image.processes[0].threads.push(thread);
     }
     let apart = |tid: u32, descriptors: u32, directories: u32, umask: u32| {
         let mut apart = Apart::new_zeroed();
@@ -687,7 +678,7 @@ fn timers_are_validated() {
 #[test]
 fn seccomp_filters_form_a_tree() {
     let mut image = Tree::from(Image::empty(5));
-    image.filters.push(filter(1, 0, 3));
+    image.processes[0].filters.push(filter(1, 0, 3));
     let next =
         |id: u32, parent: u32, program: &[u8]| with(&image, &filter(id, parent, 0).filter, program);
     next(2, 0, &[0; 8]).expect("a filter of its own");
@@ -749,7 +740,7 @@ fn cpu_timers_refer_to_existing_tasks() {
         .restore_records(0, &image.uses(), Some, |_| None, &[])
         .expect("all threads");
     let restored = Tree::from_records(&image.to_records()).expect("the same");
-    assert_eq!(restored.posix_timers, [timer]);
+    assert_eq!(restored.processes[0].posix_timers, [timer]);
     let of_timers = Reader::new(&records)
         .filter_map(Result::ok)
         .filter(|record| record.kind == Kind::PosixTimer);
@@ -759,12 +750,12 @@ fn cpu_timers_refer_to_existing_tasks() {
 #[test]
 fn usage_is_checked() {
     let mut image = Tree::from(Image::empty(5));
-    image.clocks.monotonic.set(1000);
-    image.clocks.boottime.set(1000);
-    let mut other = image.threads[0].clone();
+    image.processes[0].clocks.monotonic.set(1000);
+    image.processes[0].clocks.boottime.set(1000);
+    let mut other = image.processes[0].threads[0].clone();
     other.thread.tid.set(6);
     other.credentials = None;
-    image.threads.push(other);
+    image.processes[0].threads.push(other);
     let mut usage = ThreadUsage::new_zeroed();
     usage.tid.set(7);
     assert!(with(&image, &usage, &[]).is_err(), "there is no thread");
@@ -793,7 +784,7 @@ fn usage_is_checked() {
 #[test]
 fn mappings_are_ordered_and_disjoint() {
     let mut image = Tree::from(Image::empty(5));
-    image.vmas.push(mapping(0x2000, 0x4000, 0, 0));
+    image.processes[0].vmas.push(mapping(0x2000, 0x4000, 0, 0));
     for (start, end) in [
         (0x1000, 0x2000),
         (0x3000, 0x5000),
@@ -818,10 +809,10 @@ fn mappings_are_ordered_and_disjoint() {
 #[test]
 fn guard_regions_lie_in_mappings_that_may_hold_them() {
     let mut image = Tree::from(Image::empty(5));
-    image
+    image.processes[0]
         .vmas
         .push(mapping(0x2000, 0x8000, vma::MAYBE_GUARD, 0));
-    image.vmas.push(mapping(0x8000, 0xa000, 0, 0));
+    image.processes[0].vmas.push(mapping(0x8000, 0xa000, 0, 0));
     let guard = |start: u64, end: u64| GuardRegion {
         start: start.into(),
         end: end.into(),
@@ -839,7 +830,7 @@ fn guard_regions_lie_in_mappings_that_may_hold_them() {
     let image = with(&image, &guard(0x4000, 0x5000), &[]).expect("inside");
     assert!(with(&image, &guard(0x3000, 0x5000), &[]).is_err());
     let image = with(&image, &guard(0x5000, 0x8000), &[]).expect("behind");
-    assert_eq!(image.guards.len(), 2);
+    assert_eq!(image.processes[0].guards.len(), 2);
     assert_eq!(Tree::from_records(&image.to_records()).as_ref(), Ok(&image));
 }
 
@@ -847,13 +838,13 @@ fn guard_regions_lie_in_mappings_that_may_hold_them() {
 fn huge_pages_have_a_size_and_keys_a_number() {
     let of = |change: &dyn Fn(&mut Vma)| {
         let mut image = Tree::from(Image::empty(5));
-        image.keys = Some(ProtectionKeys {
+        image.processes[0].keys = Some(ProtectionKeys {
             allocated: 5.into(),
             execute_only: 0.into(),
         });
         let mut one = mapping(0x20_0000, 0x60_0000, 0, 0);
         change(&mut one);
-        image.vmas.push(one);
+        image.processes[0].vmas.push(one);
         Tree::from_records(&image.to_records())
     };
     of(&|_| ()).expect("ordinary");
@@ -900,7 +891,7 @@ fn huge_pages_have_a_size_and_keys_a_number() {
     let mut image = Tree::from(Image::empty(5));
     let mut one = mapping(0x2000, 0x4000, vma::PROTECTION_KEY, 0);
     one.protection_key = 1;
-    image.vmas.push(one);
+    image.processes[0].vmas.push(one);
     assert_eq!(
         Tree::from_records(&image.to_records()),
         Err(ImageError::Missing(Kind::ProtectionKeys))
@@ -910,8 +901,10 @@ fn huge_pages_have_a_size_and_keys_a_number() {
 #[test]
 fn policies_belong_to_a_thread_or_a_mapping_and_can_be_set() {
     let mut image = Tree::from(Image::empty(5));
-    image.vmas.push(mapping(0x2000, 0x4000, vma::POLICY, 0));
-    image.vmas.push(mapping(0x4000, 0x5000, 0, 0));
+    image.processes[0]
+        .vmas
+        .push(mapping(0x2000, 0x4000, vma::POLICY, 0));
+    image.processes[0].vmas.push(mapping(0x4000, 0x5000, 0, 0));
     assert!(matches!(
         image.require_complete(),
         Err(ImageError::Invalid { .. } | ImageError::Missing(Kind::MemoryPolicy))
@@ -934,7 +927,9 @@ fn policies_belong_to_a_thread_or_a_mapping_and_can_be_set() {
         &[2],
     );
     let whole = whole.expect("of a thread");
-    assert!(whole.policy(5, 0).is_some() && whole.policy(0, 0x2000).is_none());
+    assert!(
+        whole.processes[0].policy(5, 0).is_some() && whole.processes[0].policy(0, 0x2000).is_none()
+    );
     type Bad<'a> = (&'a dyn Fn(&mut MemoryPolicy), &'a [u8]);
     let bad: [Bad<'_>; 16] = [
         (&|one| one.mode = 0, &[1]),
@@ -961,7 +956,7 @@ fn policies_belong_to_a_thread_or_a_mapping_and_can_be_set() {
         assert!(policy(change, nodes).is_err(), "{index}");
     }
     let again = policy(&|_| (), &[1]).expect("once");
-    let twice = again.policies[0].policy;
+    let twice = again.processes[0].policies[0].policy;
     assert!(matches!(
         with(&again, &twice, &[1]),
         Err(ImageError::Duplicate(..))

@@ -10,18 +10,13 @@ use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 
-impl Tree {
+/// The conversions between a [`Tree`] and its records, which need all resources.
+pub trait TreeCodec: Sized {
     /// Decodes and validates a complete record stream.
-    pub fn from_records(bytes: &[u8]) -> Result<Self, ImageError> {
-        let tree = decode::decode(bytes)?;
-        validate::validate(&tree)?;
-        Ok(tree)
-    }
+    fn from_records(bytes: &[u8]) -> Result<Self, ImageError>;
 
     /// Encodes the tree as a record stream.
-    pub fn to_records(&self) -> Vec<u8> {
-        encode::encode(self)
-    }
+    fn to_records(&self) -> Vec<u8>;
 
     /// Encodes the records that the module restores into the vessel of the process at index `place`: memory, zombie
     /// children, threads, registers, restart blocks, seccomp filters, labels, pending signals, timers, resource usage.
@@ -29,7 +24,31 @@ impl Tree {
     /// - `host_tid` maps a TID of the image to that of the restored thread. The result is `None` if it fails for one.
     /// - `descriptor` maps a file ID to the agent's fd.
     /// - `donors` are processes in the user namespace that the vessels enter, one per real UID.
-    pub fn restore_records(
+    fn restore_records(
+        &self,
+        place: usize,
+        uses: &Uses<'_>,
+        host_tid: impl Fn(u32) -> Option<u32>,
+        descriptor: impl Fn(u32) -> Option<u32>,
+        donors: &[u32],
+    ) -> Option<Vec<u8>>;
+
+    /// Checks that the image has everything needed to resume the processes. A survey, for example, lacks registers.
+    fn require_complete(&self) -> Result<(), ImageError>;
+}
+
+impl TreeCodec for Tree {
+    fn from_records(bytes: &[u8]) -> Result<Self, ImageError> {
+        let tree = decode::decode(bytes)?;
+        validate::validate(&tree)?;
+        Ok(tree)
+    }
+
+    fn to_records(&self) -> Vec<u8> {
+        encode::encode(self)
+    }
+
+    fn restore_records(
         &self,
         place: usize,
         uses: &Uses<'_>,
@@ -47,8 +66,7 @@ impl Tree {
         encode::restore_records(self, &process, host_tid, donors)
     }
 
-    /// Checks that the image has everything needed to resume the processes. A survey, for example, lacks registers.
-    pub fn require_complete(&self) -> Result<(), ImageError> {
+    fn require_complete(&self) -> Result<(), ImageError> {
         validate::require_complete(self)
     }
 }

@@ -43,7 +43,7 @@ impl HostLimits {
 }
 
 /// Returns the obstacles for `tree` on a host with these limits. Those that creating a vessel reveals are left to
-/// [`crate::restorer::check`].
+/// the checks of the resources.
 pub fn check(tree: &Tree, limits: &HostLimits) -> Vec<Found> {
     let mut found = Vec::new();
     if !limits.time_namespaces {

@@ -73,7 +73,7 @@ pub fn apart(records: &[u8]) -> Vec<u32> {
 mod tests {
     use super::*;
     use crate::image::process::Image;
-    use crate::image::tree::Tree;
+    use crate::image::records::Buffer;
     use zerocopy::FromZeros;
 
     fn with_parts(parts: &[(u64, u64)]) -> Vec<u8> {
@@ -86,7 +86,10 @@ mod tests {
             one.flags.set(vma::READ | vma::SPECIAL);
             image.vmas.push(one);
         }
-        Tree::from(image).to_records()
+        let mut records = Buffer::default();
+        records.record(&image.process, &[]);
+        records.records(&image.vmas);
+        records.0
     }
 
     #[test]

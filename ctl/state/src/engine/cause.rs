@@ -1,54 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Why a namespace cannot be captured. Admission sees only that its record is missing, so the tree keeps the cause.
+//! Keeps in the tree why a namespace cannot be captured, since admission sees only that its record is missing.
 
+use crate::image::cause::Cause;
 use crate::image::tree::Tree;
-use std::collections::BTreeMap;
-use std::io;
-
-/// What a check has found, and what the user can do about it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Cause {
-    /// A clause, in which "it" is the namespace.
-    pub(crate) text: String,
-    pub(crate) remedy: &'static str,
-}
-
-/// The causes by the inode number of their namespace. They are not encoded.
-pub(crate) type Causes = BTreeMap<u32, Cause>;
-
-impl Cause {
-    pub(crate) fn new(text: impl Into<String>, remedy: &'static str) -> Self {
-        Self {
-            text: text.into(),
-            remedy,
-        }
-    }
-
-    /// The namespace would have another owner on the destination.
-    pub(crate) fn foreign_owner() -> Self {
-        Self::new(
-            "another user namespace owns it",
-            "have root create it, or run the program in a podman container or in bwrap with --unshare-pid",
-        )
-    }
-
-    /// The process `pid` is in the namespace, and is not being migrated.
-    pub(crate) fn shared_with(pid: u32) -> Self {
-        Self::new(
-            format!("process {pid} is in it too, and stays behind"),
-            "end that process, or migrate it too: select a common ancestor or their cgroup",
-        )
-    }
-}
-
-impl From<io::Error> for Cause {
-    fn from(error: io::Error) -> Self {
-        Self::new(
-            format!("reading it failed: {error}"),
-            "remove the cause of that error, and try again",
-        )
-    }
-}
 
 /// Returns what was `captured` of the namespace with this inode number, or keeps the cause in `tree`.
 pub(crate) fn or_record<T>(captured: Result<T, Cause>, tree: &mut Tree, inode: u32) -> Option<T> {
@@ -58,5 +12,5 @@ pub(crate) fn or_record<T>(captured: Result<T, Cause>, tree: &mut Tree, inode: u
 /// Keeps the `cause` for the namespace with this inode number.
 pub(crate) fn record(cause: Cause, tree: &mut Tree, inode: u32) {
     tracing::debug!(cause = cause.text, inode, "cannot capture a namespace");
-    tree.parts.get_mut::<Causes>().insert(inode, cause);
+    tree.namespace_causes.insert(inode, cause);
 }

@@ -2,9 +2,9 @@
 //! Captures the build IDs of the executables and libraries that the processes run.
 
 use crate::compat::elf;
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::filesync::FileBuild;
 use crate::image::tree::Tree;

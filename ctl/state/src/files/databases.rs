@@ -7,8 +7,6 @@
 //! has the same file on another NFS client or in a visitor's view. So the source [finds](super::sqlite_memory) that pair in
 //! memory, and the destination overwrites it.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::identity;
@@ -18,7 +16,10 @@ use crate::files::sqlite_memory::FileId;
 use crate::files::sqlite_memory::Memory;
 use crate::files::sqlite_memory::Wanted;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
+use crate::image::filesync::StoredId;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::vessels::syscall_list::List;
@@ -58,22 +59,6 @@ static OTHER_FILES: Mutex<BTreeSet<(FileId, Vec<u8>)>> = Mutex::new(BTreeSet::ne
 
 /// The files whose pair a survey has not found, with the host PID. Mostly another library reads them.
 static SEARCHED_IN_VAIN: Mutex<BTreeSet<(u32, FileId)>> = Mutex::new(BTreeSet::new());
-
-/// Where the process `pid` remembers the device and inode number of the open file `file`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct StoredId {
-    pub(crate) file: u32,
-    pub(crate) pid: u32,
-    pub(crate) address: u64,
-}
-
-/// A [part](crate::image::parts) of a tree.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoredIds(pub(crate) Vec<StoredId>);
-
-pub(crate) fn stored_ids(tree: &Tree) -> &[StoredId] {
-    tree.parts.get::<StoredIds>().map_or(&[], |all| &all.0)
-}
 
 /// What the header of a file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,7 +253,7 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         }
     }
     tree.databases = unproven;
-    tree.parts.get_mut::<StoredIds>().0 = stored;
+    tree.stored_ids = stored;
     Ok(())
 }
 
@@ -302,7 +287,7 @@ pub(crate) fn restore<'a>(
 ) -> Result<(), VesselError> {
     let uses = LazyCell::new(|| tree.uses());
     let invalid = || VesselError::Incomplete(Kind::Database);
-    for stored in stored_ids(tree) {
+    for stored in &tree.stored_ids {
         let holder = uses.descriptors(stored.file).first().ok_or_else(invalid)?;
         let table = vessel(holder.place)?.through(holder.tid)?;
         let status = process::pidfd_getfd(table.pidfd(), holder.fd())

@@ -2,8 +2,6 @@
 //! Sends copied files as block deltas: the blocks that the destination lacks while the processes run, then those that
 //! have changed once they are frozen.
 
-use crate::error;
-use crate::error::CaptureError;
 use crate::files::blocks;
 use crate::files::blocks::BlockRequest;
 use crate::files::blocks::Digests;
@@ -13,6 +11,8 @@ use crate::files::shmem_log;
 use crate::files::shmem_log::ShmemLog;
 use crate::files::stamp::Stamp;
 use crate::files::stream::header;
+use crate::image::error;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::ranges;
 use crate::image::tree::Tree;

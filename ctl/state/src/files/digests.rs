@@ -6,20 +6,19 @@
 //! digest while the file is unchanged, so that the freeze reads only what was opened since the survey. A file on a network
 //! file system is read only after the destination has refused it.
 
-use crate::error;
-use crate::error::CaptureError;
 use crate::files::blocks;
-use crate::files::credentials::assume_user;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::manifest::is_elsewhere;
 use crate::files::manifest::is_on_tmpfs;
 use crate::files::stamp::Stamp;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::credentials::assume_user;
 use crate::image::data::is_replicated;
+use crate::image::error;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
-use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Fingerprint;
 use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
@@ -186,7 +185,7 @@ pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> 
             true => Rule::ContentsAmongLogs(fingerprint),
             false => Rule::Contents(fingerprint),
         };
-        tree.parts.get_mut::<FileRules>().add(id, rule);
+        tree.file_rules.add(id, rule);
     }
     Ok(())
 }
@@ -273,7 +272,7 @@ fn read_within(budget: &mut u64, held: &HeldFile, status: &Status) -> Option<Dig
 }
 
 /// Reads the files of a survey that the destination has refused for lack of a digest. One that cannot be read stays refused.
-pub fn read_refused(records: &[u8], obstacles: &[ObstacleReport]) {
+pub fn read_refused(survey: impl FnOnce() -> Option<Tree>, obstacles: &[ObstacleReport]) {
     let details = [format!(" ({MTIME} "), format!(" ({UNVERIFIED})")];
     let refusals = obstacles.iter().filter(|obstacle| obstacle.refuses());
     let paths: HashSet<&str> = refusals
@@ -284,7 +283,7 @@ pub fn read_refused(records: &[u8], obstacles: &[ObstacleReport]) {
                 .find_map(|detail| Some(obstacle.object.rsplit_once(detail)?.0)),
         })
         .collect();
-    if let Some(Ok(tree)) = (!paths.is_empty()).then(|| Tree::from_records(records)) {
+    if let Some(tree) = (!paths.is_empty()).then(survey).flatten() {
         read(&tree, &paths);
     }
 }

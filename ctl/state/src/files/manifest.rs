@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Builds the file manifest: the files offered to a destination that may lack them or have an older version.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::build_ids;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;

@@ -7,7 +7,6 @@
 pub mod blocks;
 pub(crate) mod build_ids;
 pub mod chattr;
-pub(crate) mod credentials;
 pub(crate) mod databases;
 pub mod deltas;
 pub mod digests;

@@ -4,7 +4,6 @@
 
 use crate::files::blocks;
 use crate::files::blocks::BlockRequest;
-use crate::files::credentials::act;
 use crate::files::directories;
 use crate::files::nodes::make_hard_link;
 use crate::files::plan;
@@ -14,6 +13,7 @@ use crate::files::stream;
 use crate::files::trees;
 use crate::files::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::credentials::act;
 use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::ManifestEntry;
@@ -511,7 +511,6 @@ mod tests {
     use crate::image;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;
-    use crate::memory::contents;
     use crate::user::User;
     use pmig_host::paths;
     use pmig_wire::file::FileKind;
@@ -669,6 +668,18 @@ mod tests {
         Ok(())
     }
 
+    /// Returns the header that ends the content stream.
+    fn end_of_contents() -> Vec<u8> {
+        use pmig_wire::pages::ContentHeader;
+        use pmig_wire::pages::CONTENT_MAGIC;
+        use zerocopy::FromZeros;
+        use zerocopy::IntoBytes;
+
+        let mut header = ContentHeader::new_zeroed();
+        header.magic.set(CONTENT_MAGIC);
+        header.as_bytes().to_vec()
+    }
+
     #[test]
     fn unneeded_copies_are_removed() {
         let root = tempfile::tempdir().expect("a directory");
@@ -678,7 +689,7 @@ mod tests {
         let first = offered(&one, 1, 1);
         copies.prepare(&first, CaptureMode::Running).expect("begun");
         copies
-            .receive_first(&first, &mut contents::end().as_slice())
+            .receive_first(&first, &mut end_of_contents().as_slice())
             .expect("nothing");
         copies
             .prepare(&offered(&two, 1, 1), CaptureMode::Frozen)

@@ -5,17 +5,22 @@
 //! once: every reference resolves, counts are bounded, mappings are sorted and disjoint. Later code relies on that and
 //! never parses a peer's bytes again.
 
+pub mod accounts;
 pub(crate) mod bitmap;
 pub mod capture_mode;
+pub(crate) mod cause;
+pub(crate) mod container;
 pub(crate) mod cow;
+pub(crate) mod credentials;
 pub mod error;
 pub mod file;
 pub(crate) mod limits;
-pub mod parts;
 pub mod process;
+mod queries;
 pub mod ranges;
 pub(crate) mod records;
 pub(crate) mod references;
+pub(crate) mod shares;
 pub mod shmem;
 pub mod thread;
 pub mod tree;
@@ -34,7 +39,6 @@ pub mod cgroup;
 pub mod data;
 #[path = "../resources/fdtable/image.rs"]
 pub mod fdtable;
-#[path = "../resources/file_rules/image.rs"]
 pub(crate) mod file_rules;
 #[path = "../resources/files/image.rs"]
 pub mod files;

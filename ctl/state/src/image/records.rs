@@ -24,11 +24,6 @@ impl Sink for Buffer {
 }
 
 impl Buffer {
-    #[cfg(test)]
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.0
-    }
-
     pub(crate) fn record<T: Payload>(&mut self, payload: &T, tail: &[u8]) {
         let Ok(()) = write(self, payload, tail);
     }

@@ -1,19 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of a process tree: the processes that migrate together, and the objects that they share.
 
+use crate::image::accounts::Accounts;
 use crate::image::apparmor::Labels;
 use crate::image::bpf::BpfImage;
+use crate::image::cause::Causes;
 use crate::image::cgroup::CgroupImage;
 use crate::image::cgroup::CgroupLocation;
+use crate::image::container::Streams;
 use crate::image::fdtable::Holder;
 use crate::image::file::OpenFile;
+use crate::image::file_rules::FileRules;
 use crate::image::files::UnreadText;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::FileAttribute;
 use crate::image::filesync::FileBuild;
 use crate::image::filesync::StaleCopy;
+use crate::image::filesync::StoredId;
 use crate::image::fsnotify::Mark;
 use crate::image::fsnotify::Watch;
+use crate::image::homefs::ClaimedLock;
 use crate::image::homefs::HomefsRecords;
 use crate::image::hugetlb::HugetlbImage;
 use crate::image::inet::InetSocketImage;
@@ -23,6 +29,7 @@ use crate::image::membership::Memberships;
 use crate::image::mempolicy::RangePolicy;
 use crate::image::mounts::MountPoint;
 use crate::image::mounts::Node;
+use crate::image::mounts::Xattr;
 use crate::image::mqueue::PosixQueue;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::UserNamespaceImage;
@@ -30,11 +37,12 @@ use crate::image::namespaces::UtsImage;
 use crate::image::nested_namespaces::SubNamespaceImage;
 use crate::image::netlink::NetlinkSocketImage;
 use crate::image::packet::PacketSocketImage;
-use crate::image::parts::Parts;
 use crate::image::pipe::FifoBytes;
 use crate::image::pipe::PipeBytes;
 use crate::image::private_copies::InstalledFiles;
 use crate::image::process::Image;
+use crate::image::shares::Share;
+use crate::image::socket_states::Links;
 use crate::image::socket_states::SocketStates;
 use crate::image::sysv::Sysv;
 use crate::image::ties::TieRecords;
@@ -46,6 +54,7 @@ use crate::image::unix::UnixSocketImage;
 use crate::image::vdso::VdsoImage;
 use crate::user::User;
 use pmig_host::paths::is_below;
+use pmig_host::workload::Workload;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_wire::event::EpollEntry;
@@ -66,12 +75,14 @@ use pmig_wire::io_uring::RingPoller;
 use pmig_wire::kernel_file::KernelFile;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
+use pmig_wire::mount::BindDigest;
 use pmig_wire::mount::MountSource;
 use pmig_wire::namespace::Boot;
 use pmig_wire::pidfd::Pidfd;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::Zombie;
 use pmig_wire::syslog::LogSocket;
+use pmig_wire::thread::CpuOrigin;
 use pmig_wire::thread::IoContext;
 use pmig_wire::tty::ControllingTerminal;
 use pmig_wire::tty::Terminal;
@@ -109,12 +120,20 @@ pub struct Tree {
     pub remnants: Vec<StaleCopy>,
     /// Directory trees that are copied.
     pub copied: CopiedTrees,
+    /// What those copies lack at the freeze, as objects of `file-not-copied`. No record carries it.
+    pub skipped: Vec<String>,
+    /// How files are verified or created on the destination.
+    pub(crate) file_rules: FileRules,
     /// Offered files that must keep their inode numbers.
     pub databases: Vec<Database>,
+    /// Where the processes remember the inode numbers of their databases.
+    pub(crate) stored_ids: Vec<StoredId>,
     /// For files that survive under another hard link: the unlinked name they were opened by, by file ID.
     pub former_names: BTreeMap<u32, Vec<u8>>,
     /// Locks of open files that have no file descriptor.
     pub detached_locks: Vec<FileLock>,
+    /// Locks that a file server on this host has held for the processes. No record carries them.
+    pub(crate) claimed_locks: Vec<ClaimedLock>,
     /// Unread `seq_file` text, by file ID.
     pub unread_texts: BTreeMap<u32, UnreadText>,
     /// Data queued in FIFOs, in order for each.
@@ -161,6 +180,8 @@ pub struct Tree {
     pub inet_sockets: Vec<InetSocketImage>,
     /// Additional state of some IP and unix sockets.
     pub socket_states: SocketStates,
+    /// The sockets whose peer is in another member of the group.
+    pub(crate) socket_links: Links,
     /// Netlink sockets, sorted by file ID.
     pub netlink_sockets: Vec<NetlinkSocketImage>,
     /// Packet sockets, sorted by file ID.
@@ -191,6 +212,12 @@ pub struct Tree {
     pub mounts: Vec<MountPoint>,
     /// The inodes in those mounts whose files migrate with the tree.
     pub nodes: Vec<Node>,
+    /// Extended attributes of those inodes.
+    pub(crate) mount_xattrs: Vec<Xattr>,
+    /// Digests of what a container has bind-mounted from its host, by mount point.
+    pub(crate) bind_digests: BTreeMap<Vec<u8>, BindDigest>,
+    /// The network file systems that the destination must share.
+    pub(crate) shares: Vec<Share>,
     /// Mount and UTS namespaces that differ from those of the root process.
     pub spaces: Vec<SubNamespaceImage>,
     /// The names of the tree's UTS namespace, if that is not the host's.
@@ -205,16 +232,26 @@ pub struct Tree {
     pub network: Option<NamespaceImage>,
     /// The tree's user namespace; `None` for the host's.
     pub user_namespace: Option<UserNamespaceImage>,
+    /// Why namespaces could not be captured.
+    pub(crate) namespace_causes: Causes,
     /// Systemd services whose main processes are in the tree.
     pub services: Vec<ServiceImage>,
     /// The container that the tree runs as.
     pub container: Option<ContainerImage>,
+    /// Its consoles and its latest output.
+    pub(crate) streams: Streams,
+    /// The service or container with its data, if the destination replicates that.
+    pub workload: Option<Workload>,
+    /// The names of the UIDs and GIDs in use.
+    pub accounts: Accounts,
     /// The tree's own cgroups, the top one first; empty if a service or container has only that one.
     pub groups: Vec<CgroupImage>,
     /// Location of the top cgroup, if it contains only the tree and belongs to neither a service nor a container.
     pub group_place: Option<CgroupLocation>,
     /// AppArmor labels.
     pub labels: Labels,
+    /// SELinux contexts, by [`subject`](pmig_wire::selinux::subject) and ID.
+    pub(crate) selinux: BTreeMap<(u32, u32), String>,
     /// Landlock domains.
     pub landlock: Landlock,
     /// Audit sessions, cgroup v1 memberships and autogroups.
@@ -225,10 +262,10 @@ pub struct Tree {
     pub homefs: HomefsRecords,
     /// The vDSO of the source.
     pub vdso: VdsoImage,
+    /// How many CPUs the host had that started the processes, unless they may use all.
+    pub(crate) cpu_origin: Option<CpuOrigin>,
     /// The files of which the destination may get private copies.
     pub installed: InstalledFiles,
-    /// The images of the other resources.
-    pub parts: Parts,
     /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
     /// destination, never by a record.
     pub guest: Option<User>,

@@ -94,19 +94,6 @@ pub(crate) fn receive(
     Ok(total)
 }
 
-/// Returns the header that ends the content stream.
-#[cfg(test)]
-pub(crate) fn end() -> Vec<u8> {
-    use pmig_wire::pages::ContentHeader;
-    use pmig_wire::pages::CONTENT_MAGIC;
-    use zerocopy::FromZeros;
-    use zerocopy::IntoBytes;
-
-    let mut header = ContentHeader::new_zeroed();
-    header.magic.set(CONTENT_MAGIC);
-    header.as_bytes().to_vec()
-}
-
 /// Applies the metadata of the filled files, and closes all that need not be sealed later. An extra writer would cause
 /// `ETXTBSY` for an executable.
 fn apply_metadata(pending: &mut HashMap<u32, PendingFile>) -> Result<(), VesselError> {

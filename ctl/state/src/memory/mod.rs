@@ -10,7 +10,6 @@ pub mod page_store;
 pub mod postcopy;
 pub mod precopy;
 pub mod shmem;
-mod shmem_writer;
 pub mod staged;
 pub mod staging;
 pub mod strategy;

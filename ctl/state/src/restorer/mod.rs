@@ -6,7 +6,7 @@
 //! others descend from it. The stub is the vessel's own code and data, in a range that the migrated program does not
 //! use. In the order of a migration, with the methods of [`TreeRestorer`](tree_restorer::TreeRestorer):
 //!
-//! 1. [`check`] lists the obstacles on this host, before anything is created.
+//! 1. [`check`](crate::host_check::check) lists the obstacles on this host, before anything is created.
 //! 2. `spawn` creates the restore helper and its namespaces. After a pre-copy, `prebuild` does part of the next two steps.
 //! 3. `build` takes the images of the frozen processes, opens the files and creates processes in their sessions.
 //!    Whenever `take_unlisted` returns new vessels, the agent registers them with the module (`Command::Vessel`, with
@@ -29,7 +29,6 @@
 //! So the module makes them dumpable only when all are frozen. The restore helper and all temporary helpers exit before
 //! the thaw.
 
-mod check;
 pub(crate) mod open_files;
 mod prebuild;
 pub(crate) mod process;
@@ -38,20 +37,3 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod tree_restorer;
-pub mod undo;
-
-use crate::image::capture_mode::CaptureMode;
-use crate::image::tree::Tree;
-use pmig_host::report::Finding;
-
-/// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
-/// source in bytes, or 0 if unknown.
-pub fn check(tree: &Tree, capture_mode: CaptureMode, resident: u64) -> Vec<Finding> {
-    check::check(tree, capture_mode, resident, None)
-}
-
-/// Like [`check()`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
-/// when they are opened.
-pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
-    check::check(tree, CaptureMode::Frozen, resident, Some(survey))
-}

@@ -8,6 +8,7 @@
 pub(crate) mod files;
 mod hidden_backup;
 pub mod network;
+mod outcome;
 pub mod placement;
 mod replaced;
 #[cfg(test)]

@@ -26,7 +26,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// Renames the staged files of parked processes into place, and hides the stale copies of files that they have deleted.
-/// Whatever the result, [`UndoLog::discard`] undoes it.
+/// Whatever the result, [`UndoLog::discard_with`] undoes it.
 pub fn place_all(log: &mut UndoLog) -> Result<(), VesselError> {
     credentials::within(log.file_user().as_ref(), || log.stamp_staged())
         .map_err(VesselError::agent("stat a staged file"))?;

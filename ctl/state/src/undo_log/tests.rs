@@ -45,7 +45,7 @@ fn conmon_resumes_after_an_abort() {
         left_container: Some(("id".into(), monitor.id())),
         ..UndoLog::default()
     };
-    undo_log.discard_outside();
+    undo_log.discard_outside_with(|_| ());
     let goes_on = next(WaitPidFlag::WCONTINUED);
     assert_eq!(goes_on, WaitStatus::Continued(pid));
     monitor.kill().expect("killed");
@@ -118,7 +118,7 @@ fn placing_copies_is_idempotent() {
     scene.undo_log.place();
     assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
     assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
-    scene.undo_log.settle();
+    scene.undo_log.settle_with(|_| ());
     let state = scene.directory.path().join("state");
     assert!(UndoLog::all(&state).expect("listed").is_empty());
 }
@@ -130,7 +130,9 @@ fn discard_leaves_no_trace() {
     let all = UndoLog::all(&state).expect("listed");
     assert_eq!(all, [MigrationId::from_bytes([7; 16])]);
     // As the next agent would.
-    UndoLog::load(&state, all[0]).expect("read").discard();
+    UndoLog::load(&state, all[0])
+        .expect("read")
+        .discard_with(|_| ());
     assert_eq!(text(&scene, "old").as_deref(), Some("old"));
     for gone in ["1", "2", "made"] {
         assert!(!scene.directory.path().join(gone).exists(), "{gone}");
@@ -144,7 +146,7 @@ fn discard_keeps_a_replaced_file() {
     let name = bytes(&scene.directory.path().join("1"));
     fs::write(scene.directory.path().join("new"), "theirs").expect("written");
     fs::rename(scene.directory.path().join("new"), path_of(&name)).expect("renamed");
-    scene.undo_log.discard();
+    scene.undo_log.discard_with(|_| ());
     assert_eq!(text(&scene, "1").as_deref(), Some("theirs"));
     assert_eq!(text(&scene, "2"), None);
 }
@@ -168,7 +170,7 @@ fn placement_can_be_repeated_and_leaves_no_backup() {
     for _ in 0..2 {
         placement::place_all(&mut scene.undo_log).expect("placed");
     }
-    scene.undo_log.settle();
+    scene.undo_log.settle_with(|_| ());
     assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
     assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
     assert_eq!(text(&scene, "2.old"), None);
@@ -199,7 +201,7 @@ fn a_file_that_cannot_be_placed_fails_the_thaw_and_restores_the_others() {
         fault(&root).expect("a fault");
         let error = placement::place_all(&mut scene.undo_log).expect_err("a failure");
         assert!(error.to_string().contains("last/file"), "{error}");
-        scene.undo_log.discard();
+        scene.undo_log.discard_with(|_| ());
         assert_eq!(text(&scene, "old").as_deref(), Some("old"));
         assert_eq!(text(&scene, "last/file").as_deref(), kept);
         for gone in ["1", "2", "2.old", "3", "made"] {
@@ -231,7 +233,11 @@ fn listing(root: &Path) -> String {
 fn a_placement_is_final_only_once_the_log_is_settled() -> io::Result<()> {
     const BEFORE: &str = "./gone 710\n./gone/stale:stale\n./kept 710\n./old:old\n";
     const AFTER: &str = "./kept 700\n./made 700\n./made/fresh:copy 1\n./old:copy 2\n";
-    let ends = [UndoLog::discard, UndoLog::discard_outside, UndoLog::settle];
+    let ends = [
+        UndoLog::discard_with,
+        UndoLog::discard_outside_with,
+        UndoLog::settle_with,
+    ];
     for (end, expected) in ends.into_iter().zip([BEFORE, BEFORE, AFTER]) {
         let mut scene = scene();
         let (root, log) = (scene.directory.path(), &mut scene.undo_log);
@@ -253,9 +259,9 @@ fn a_placement_is_final_only_once_the_log_is_settled() -> io::Result<()> {
         placement::place_all(log).expect("placed");
         assert!(!root.join("gone").exists());
         let mut outdated = reloaded(&scene);
-        end(&mut reloaded(&scene));
+        end(&mut reloaded(&scene), |_| ());
         assert_eq!(listing(root), expected);
-        outdated.discard_outside();
+        outdated.discard_outside_with(|_| ());
         assert_eq!(listing(root), expected);
     }
     Ok(())
@@ -270,9 +276,9 @@ fn a_crash_after_the_backup_is_completed_or_undone() -> io::Result<()> {
         back_up(root.join("old"), root.join("2.old"))?;
         if runs {
             placement::place_all(&mut log).expect("placed");
-            log.settle();
+            log.settle_with(|_| ());
         } else {
-            log.discard();
+            log.discard_with(|_| ());
         }
         assert_eq!(
             text(&scene, "old").as_deref(),
@@ -295,7 +301,7 @@ fn a_rollback_keeps_what_others_have_put_there() -> io::Result<()> {
         fs::rename(root.join(name).with_extension("new"), root.join(name))?;
     }
     assert!(placement::place_all(&mut scene.undo_log).is_err());
-    scene.undo_log.discard();
+    scene.undo_log.discard_with(|_| ());
     let found = ["made/fresh", "old", "2.old"].map(|name| text(&scene, name).expect(name));
     assert_eq!(found, ["theirs", "theirs", "old"]);
     let failures = take_failures(&mut scene.undo_log);
@@ -314,7 +320,7 @@ fn a_restart_policy_that_cannot_be_set_is_reported() {
         restart: "on-failure:many".into(),
         ..UndoLog::default()
     };
-    log.settle();
+    log.settle_with(|_| ());
     let failures = super::take_failures(&mut log);
     assert!(
         matches!(&failures[..], [text] if text.contains("c0ffee") && text.contains("on-failure:many")),
@@ -329,7 +335,7 @@ fn a_rollback_keeps_writes_to_placed_files_aside() -> io::Result<()> {
     placement::place_all(&mut scene.undo_log).expect("placed");
     fs::write(root.join("made/fresh"), "first write")?;
     fs::write(root.join("old"), "second write")?;
-    scene.undo_log.discard();
+    scene.undo_log.discard_with(|_| ());
     assert_eq!(
         listing(root),
         "./1.other:first write\n./2.other:second write\n./old:old\n"
@@ -347,7 +353,7 @@ fn a_failed_thaw_brings_replaced_files_back() -> io::Result<()> {
     placement::place_all(log).expect("placed");
     placement::hide_backups(log);
     assert!(!listing(root).contains("./2"));
-    log.discard();
+    log.discard_with(|_| ());
     assert_eq!(listing(root), "./old:old\n");
     let after = root.join("old").metadata()?;
     assert_eq!(
@@ -377,7 +383,7 @@ fn a_reboot_before_the_thaw_keeps_both_versions() {
     assert_eq!(text(&scene, "2.old"), None);
     let mut log = reloaded(&scene);
     placement::recover(&mut log);
-    log.settle();
+    log.settle_with(|_| ());
     assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
     assert_eq!(text(&scene, "2.other").as_deref(), Some("old"));
     assert!(take_failures(&mut log)[0].ends_with("2.other"));

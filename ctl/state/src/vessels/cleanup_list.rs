@@ -90,12 +90,16 @@ impl Drop for CleanupList {
     }
 }
 
-fn encode<T: Serialize>(object: &T) -> serde_json::Result<String> {
+/// Returns the line of a list that stands for `object`.
+pub(crate) fn encode<T: Serialize>(object: &T) -> serde_json::Result<String> {
     serde_json::to_string(&SCHEMA.tag(object))
 }
 
 /// Parses the list at `path`. Fails only if a line has a newer schema.
-fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, SchemaError> {
+pub(crate) fn decode<T: DeserializeOwned>(
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Vec<T>, SchemaError> {
     let mut objects = Vec::new();
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
         match SCHEMA.parse(line) {
@@ -140,20 +144,9 @@ fn replay<T: HostObject + DeserializeOwned>(list: &Path) {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::golden;
     use serde::Deserialize;
-
-    /// Asserts that the release's list of this kind holds `objects`, and that they are written with the same keys.
-    pub(crate) fn assert_released<T: HostObject + Serialize + DeserializeOwned>(objects: &[T]) {
-        let name = format!("run/{}77", T::list());
-        let read = decode::<T>(Path::new(&name), &golden::bytes(&name)).expect("decoded");
-        assert_eq!(format!("{read:?}"), format!("{objects:?}"));
-        let line = |object| encode(object).expect("encoded") + "\n";
-        let written: String = objects.iter().map(line).collect();
-        assert_eq!(written, golden::with_schema(&name, 1));
-    }
 
     #[derive(Debug, Serialize, Deserialize)]
     struct ScratchFile {

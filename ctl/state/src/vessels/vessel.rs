@@ -542,4 +542,11 @@ impl Vessel {
             .and_then(raise)
             .map_err(VesselError::agent("raise RLIMIT_NOFILE"))
     }
+
+    /// Gives the first vessel its own `fs_struct`. It then has what the others inherit from the restore helper.
+    pub(crate) fn leave_restore_helper(&self) -> Result<(), VesselError> {
+        let what = "unshare from the restore helper";
+        self.call(what, libc::SYS_unshare, args![share::DIRECTORIES])
+            .map(drop)
+    }
 }

@@ -579,7 +579,7 @@ fn tree_with(sockets: &[(RawFd, [SocketAddr; 2])]) -> Tree {
         lineage: "l".into(),
         ..Workload::default()
     };
-    data::set_workload(&mut tree, Some(workload));
+    tree.workload = Some(workload);
     for (id, (fd, [own, peer])) in (1u32..).zip(sockets) {
         let mut file = file::File::new_zeroed();
         file.id.set(id);
@@ -684,7 +684,7 @@ fn the_port_of_a_socket_unit_is_forwarded_until_systemd_needs_it() -> io::Result
         ..Trigger::default()
     });
     workload.activated_sockets = vec![tree.files[0].file.inode.get()];
-    data::set_workload(&mut tree, Some(workload));
+    tree.workload = Some(workload);
     let agents = Agents::start(root.path())?;
     let table = &agents.tables[0];
     let (plan, _) = lift_for_maintenance(&mut tree)?;

@@ -23,6 +23,7 @@ use pmig_relay::mailbox::Order;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_state::compat::limits;
 use pmig_state::compat::limits::HostLimits;
+use pmig_state::host_check;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
 use pmig_state::image::tree::Tree;
@@ -33,7 +34,6 @@ use pmig_state::resources::homefs;
 use pmig_state::resources::mounts;
 use pmig_state::resources::netns::prepare::HostVethMode;
 use pmig_state::resources::private_copies;
-use pmig_state::restorer;
 use pmig_wire::mount::MountSource;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -118,7 +118,7 @@ impl HostMachine {
             let own = own.map_err(failure(FailureCode::RestoreFailed))?;
             let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
             private_copies::restore::select(&mut tree);
-            findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
+            findings = host_check::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
             findings.retain(|finding| {
                 finding.code == SQLITE_INODE.code || !tree.homefs.serves(finding.object.as_bytes())

@@ -16,6 +16,8 @@ use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_relay::mailbox::Order;
 use pmig_runtime::created::place_layer;
+use pmig_state::codec::tree::TreeCodec;
+use pmig_state::host_check;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::namespaces::NamespaceImage;
 use pmig_state::image::tree::Tree;
@@ -24,7 +26,6 @@ use pmig_state::resources::container::renumber;
 use pmig_state::resources::mounts::nodes;
 use pmig_state::resources::netns::nftables;
 use pmig_state::resources::private_copies::transfer::Ask;
-use pmig_state::restorer;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::PidNamespaceMode;
 use pmig_ties::forwarding::takeover;
@@ -73,7 +74,7 @@ impl HostDestination {
         let needed = captured
             .memory_bytes
             .saturating_add(self.settle_staged(&tree));
-        let mut obstacles: Vec<Found> = restorer::check_again(&tree, &self.tree, needed)
+        let mut obstacles: Vec<Found> = host_check::check_again(&tree, &self.tree, needed)
             .into_iter()
             .filter(|finding| !self.vessels.restorer.staged().shmem.explains(finding))
             .map(found)

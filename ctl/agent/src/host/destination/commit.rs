@@ -14,6 +14,7 @@ use pmig_proto::Role;
 use pmig_runtime::runtime::Entries;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::engine::proxy::StartedProxy;
+use pmig_state::undo;
 use pmig_state::undo_log::UndoLog;
 use pmig_ties::transition::Transition;
 use std::io;
@@ -27,7 +28,7 @@ impl HostDestination {
             .map_err(failure(FailureCode::RestoreFailed))?;
         let ties = self.machine.transition(self.migration, Role::Destination);
         if let Err(failure) = self.hand_over(&mut undo_log, &ties) {
-            undo_log.discard();
+            undo::discard(&mut undo_log);
             ties.disown_client(pid);
             ties.before_kill();
             return Err(failure);

@@ -29,6 +29,7 @@ use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::runtime::Arrival;
 use pmig_state::engine::rendezvous::Participant;
 use pmig_state::files::staging::StagedFiles;
+use pmig_state::host_check;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::siblings;
 use pmig_state::image::tree::Tree;
@@ -39,7 +40,6 @@ use pmig_state::resources::homefs;
 use pmig_state::resources::mounts::binds;
 use pmig_state::resources::netns;
 use pmig_state::resources::netns::prepare::HostVethMode;
-use pmig_state::restorer;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::deadline::Deadline;
@@ -193,7 +193,7 @@ fn prepare_namespaces(
 
 /// Makes the admission checks that had to wait for the container, in which the process `pid` and this thread are.
 fn check_container(machine: &HostMachine, tree: &Tree, pid: u32) -> Result<(), Failure> {
-    let findings = restorer::check(tree, CaptureMode::Running, 0).into_iter();
+    let findings = host_check::check(tree, CaptureMode::Running, 0).into_iter();
     let mut obstacles: Vec<Found> = findings
         .map(found)
         .chain(binds::differing(tree))

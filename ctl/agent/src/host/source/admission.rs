@@ -18,6 +18,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_state::admission::records;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::compat::vdso;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;

@@ -22,7 +22,7 @@ use pmig_proto::ObstacleReport;
 use pmig_state::admission::records;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
-use pmig_state::files::trees::select::skipped_at_freeze;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
@@ -33,7 +33,6 @@ use pmig_state::memory::postcopy::selection;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::memory::precopy::rounds::CleanPages;
 use pmig_state::page_scan;
-use pmig_state::resources::accounts;
 use pmig_state::resources::cpu_origin;
 use pmig_state::resources::file_rules::runtime_files;
 use pmig_state::resources::files;
@@ -80,7 +79,8 @@ impl Selection for Surveyed<'_> {
         files::capture::settle(tree).map_err(&failed)?;
         pipe::capture::contents(tree).map_err(&failed)?;
         tree.copied.roots = self.survey.copied.roots.clone();
-        accounts::capture::inherit(tree, self.survey);
+        // The restore of a checkpoint needs the names.
+        tree.accounts.clone_from(&self.survey.accounts);
         runtime_files::inherit(tree, self.survey);
         tree.copied.is_checkpoint = self.is_checkpoint;
         tree.homefs.image = self.survey.homefs.image.clone();
@@ -134,7 +134,7 @@ impl HostSource {
             return Err(Failure::not_movable(reports(&changed)));
         }
         let (memory_bytes, later_bytes) = self.select_pages(&mut tree, clean, least)?;
-        self.files.skipped = skipped_at_freeze(&tree);
+        self.files.skipped = tree.skipped.clone();
         self.leftovers = Leftovers::of(&tree);
         self.memory.departing.of(&tree);
         self.undo_log.unplugged = match tree.has_engines_network() {
@@ -191,7 +191,7 @@ impl HostSource {
         let mut workload = data::workload(&self.survey).cloned();
         // Only admission compares them.
         workload.iter_mut().for_each(|own| own.surroundings = None);
-        data::set_workload(&mut tree, workload);
+        tree.workload = workload;
         activation::discount(&mut tree);
         let services = self
             .survey

@@ -15,6 +15,7 @@ use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::writer::Writer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::ranges;
 use pmig_state::memory::fragmentation;
 use pmig_state::memory::postcopy::selection;

@@ -19,6 +19,7 @@ use pmig_runtime::lifecycle::supervisor::LateClients;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_state::image;
+use pmig_state::undo;
 use pmig_ties::transition::Transition;
 use pmig_wire::inet::OUTSIDE;
 
@@ -60,7 +61,7 @@ impl HostSource {
             ..
         } = self.frozen;
         if let Err(failure) = recorded.and_then(|()| Ok(kernel.commit(session)?)) {
-            self.undo_log.discard();
+            undo::discard(&mut self.undo_log);
             ties.after_thaw();
             adapters::notify(Event::Thawed, &mut supervisor);
             return Err(failure);

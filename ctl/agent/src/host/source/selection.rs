@@ -31,12 +31,13 @@ use pmig_runtime::systemd::image::ServiceImage;
 use pmig_runtime::systemd::service;
 use pmig_runtime::systemd::triggers;
 use pmig_state::admission::causes::NamespaceCauses;
-use pmig_state::error::CaptureError;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::files::chattr;
 use pmig_state::files::digests;
 use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
+use pmig_state::image::error::CaptureError;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts;
@@ -166,10 +167,7 @@ impl HostMachine {
                     .map(|_| &obstacle::source::USER_SERVICE);
                 of_user.extend(refusal.map(|refusal| Found::new(refusal, name)));
             }
-            data::set_workload(
-                &mut tree,
-                discovery.map(|discovery| discovery.workload.clone()),
-            );
+            tree.workload = discovery.map(|discovery| discovery.workload.clone());
             activation::discount(&mut tree);
             // It was starting or reloading when its data was looked for.
             if discovery.is_none()

@@ -29,6 +29,7 @@ use pmig_runtime::lifecycle::data::archive_root;
 use pmig_runtime::lifecycle::exec;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
+use pmig_state::codec::tree::TreeCodec;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::container;
 use pmig_state::resources::mounts::binds;

@@ -10,7 +10,7 @@ use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_state::error::CaptureError;
+use pmig_state::image::error::CaptureError;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties::capture;

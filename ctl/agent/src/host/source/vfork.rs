@@ -92,6 +92,7 @@ fn of_records(records: &[u8]) -> BTreeSet<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pmig_state::codec::tree::TreeCodec;
     use pmig_state::image::process::Image;
 
     fn family(is_child: bool) -> Tree {

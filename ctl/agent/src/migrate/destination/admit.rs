@@ -30,6 +30,9 @@ use pmig_proto::Hello;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Offer;
+use pmig_state::codec::tree::TreeCodec;
+use pmig_state::image::homefs::HomefsImage;
+use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts::table;
 use std::time::Duration;
 
@@ -94,7 +97,7 @@ fn judge(
     let without = allowance
         .unprivileged
         .as_ref()
-        .and_then(|_| homefs::restore::decline(&survey.records));
+        .and_then(|_| without_served_directories(&survey.records));
     let narrowed = without.map(|(records, notes)| {
         all.extend(notes.iter().map(Found::report));
         Survey {
@@ -242,4 +245,12 @@ impl DestinationRun<'_> {
             }
         })
     }
+}
+
+/// Returns a survey without its served directories, for a user who may not mount them, and the notes on that.
+fn without_served_directories(records: &[u8]) -> Option<(Vec<u8>, Vec<Found>)> {
+    HomefsImage::among(records).filter(|image| image.view.is_none())?;
+    let mut tree = Tree::from_records(records).ok()?;
+    let notes = homefs::restore::decide(&mut tree, false, true);
+    Some((tree.to_records(), notes))
 }

@@ -161,7 +161,7 @@ impl SourceRun<'_> {
                     return Err(refusal("moved", all));
                 }
                 retries.back_off();
-                digests::read_refused(&survey.records, &all);
+                digests::read_refused(|| crate::host::common::own_tree(&survey.records).ok(), &all);
                 let next = survey_target(agent, &plan, archives_root)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
@@ -180,7 +180,9 @@ fn survey_target(agent: &Agent, plan: &Plan, archives_root: bool) -> Result<Surv
         survey.user.clone_from(&user.name);
         // Records that form no valid tree are refused anyway.
         if !survey.is_odd {
-            survey.obstacles.extend(user.judge(&survey.records)?);
+            survey
+                .obstacles
+                .extend(pmig_state::authz::selection::judge(user, &survey.records)?);
         }
     }
     Ok(survey)

@@ -108,7 +108,7 @@ impl SourceRun<'_> {
             let mut obstacles = machine.admit(records)?;
             obstacles.extend(machine.fit(facts, records)?);
             if let Some(user) = user {
-                obstacles.extend(user.judge(records)?);
+                obstacles.extend(pmig_state::authz::selection::judge(user, records)?);
             }
             risks::enforce_plan(&mut obstacles, plan);
             match obstacles.iter().any(ObstacleReport::refuses) {

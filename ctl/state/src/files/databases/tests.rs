@@ -2,7 +2,7 @@
 //! Tests with the SQLite of Python.
 
 use super::*;
-use crate::restorer::testing;
+use crate::fixtures;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use std::fs;
@@ -34,7 +34,7 @@ struct Python {
 
 impl Python {
     fn start(line: &str) -> io::Result<Self> {
-        let directory = testing::directory();
+        let directory = fixtures::directory();
         let mut command = Command::new("python3");
         command.args(["-c", SCRIPT]).current_dir(&directory);
         let mut python = Self {
@@ -59,7 +59,7 @@ impl Python {
     /// Surveys its mappings and its database, which is file descriptor 3.
     fn survey(&self) -> io::Result<Tree> {
         let pid = self.child.id();
-        let mut tree = testing::image(pid);
+        let mut tree = fixtures::image(pid);
         tree.processes[0].vmas.clear();
         for line in fs::read_to_string(procfs::path::of(pid, "maps"))?.lines() {
             let words: Vec<_> = line.splitn(3, ['-', ' ']).collect();
@@ -70,11 +70,11 @@ impl Python {
             } else {
                 0
             };
-            testing::add_vma(&mut tree, start, (end - start) / 4096, flags);
+            fixtures::add_vma(&mut tree.processes[0], start, (end - start) / 4096, flags);
         }
         let access = open::READ | open::WRITE;
-        let id = testing::add_file(&mut tree, FileKind::Regular, &self.database, access);
-        testing::add_descriptor(&mut tree, 3, id, 0);
+        let id = fixtures::add_file(&mut tree, FileKind::Regular, &self.database, access);
+        fixtures::add_descriptor(&mut tree.processes[0], 3, id, 0);
         describe(&mut tree, CaptureMode::Running).expect("a survey");
         Ok(tree)
     }
@@ -102,8 +102,8 @@ fn a_copied_database_works_once_its_stored_id_is_replaced() -> io::Result<()> {
     for setup in ["pass", "db.execute('create table t(n)')"] {
         let mut python = Python::start(&format!("db = connect(); {setup}"))?;
         let tree = python.survey()?;
-        let ([stored], []) = (stored_ids(&tree), &tree.databases[..]) else {
-            panic!("{:?}, {:?}", stored_ids(&tree), tree.databases);
+        let ([stored], []) = (&tree.stored_ids[..], &tree.databases[..]) else {
+            panic!("{:?}, {:?}", &tree.stored_ids[..], tree.databases);
         };
         let id = python.replace_database()?;
         let write = "db.executescript('create table if not exists t(n); insert into t values(1)')";
@@ -123,11 +123,11 @@ fn a_copied_database_works_once_its_stored_id_is_replaced() -> io::Result<()> {
 #[ignore = "needs root"]
 fn a_pair_that_an_earlier_migration_has_left_stale_is_found() -> io::Result<()> {
     let mut python = Python::start("db = connect(); db.execute('pragma journal_mode=wal')")?;
-    let address = stored_ids(&python.survey()?)[0].address;
+    let address = python.survey()?.stored_ids[0].address;
     python.replace_database()?;
     let tree = python.survey()?;
     assert_eq!(
-        (stored_ids(&tree)[0].address, tree.databases.len()),
+        (tree.stored_ids[0].address, tree.databases.len()),
         (address, 0)
     );
     Ok(())
@@ -143,7 +143,7 @@ fn an_encrypted_database_is_found() -> io::Result<()> {
     ))?;
     // Neither its name nor, in this survey, a mapped library tells.
     python.database.set_file_name("vault");
-    assert_eq!(stored_ids(&python.survey()?).len(), 1);
+    assert_eq!(python.survey()?.stored_ids.len(), 1);
     Ok(())
 }
 
@@ -165,7 +165,7 @@ fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
         ))?;
         let tree = python.survey()?;
         assert_eq!(
-            (stored_ids(&tree), codes(&tree, false).as_str()),
+            (&tree.stored_ids[..], codes(&tree, false).as_str()),
             (&[][..], "")
         );
 
@@ -173,7 +173,7 @@ fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
         assert_eq!(python.run(ENCRYPT)?, "ok");
         let mut encrypted = python.survey()?;
         assert_eq!(encrypted.databases.len(), 0);
-        testing::add_file(
+        fixtures::add_file(
             &mut encrypted,
             FileKind::Regular,
             &python.database.with_extension("db-wal"),
@@ -197,8 +197,8 @@ fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
 #[test]
 fn a_stored_id_must_be_in_the_private_data_of_its_process() {
     let mut image = Image::empty(1);
-    testing::add_vma(&mut image, 0x1000, 1, vma::WRITE);
-    testing::add_vma(&mut image, 0x2000, 1, vma::WRITE | vma::SHARED);
+    fixtures::add_vma(&mut image, 0x1000, 1, vma::WRITE);
+    fixtures::add_vma(&mut image, 0x2000, 1, vma::WRITE | vma::SHARED);
     let addresses = [0x1000, 0x1ff0, 0x1004, 0x1ff8, 0x2000, 0x3000, u64::MAX - 7];
     assert_eq!(
         addresses.map(|address| Memory::may_hold_id(&image, address)),

@@ -1,18 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the contents of the copied trees.
 
-use crate::error;
-use crate::error::CaptureError;
 use crate::files::manifest;
 use crate::files::stale_copies::capture::follower;
 use crate::files::trees::select::abridged;
 use crate::files::trees::select::lost_attributes;
-use crate::files::trees::select::Skipped;
 use crate::files::trees::select::NAMED_LIMIT;
 use crate::files::trees::walk::walk_with_reserved;
 use crate::files::trees::walk::Entry;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
+use crate::image::error;
+use crate::image::error::CaptureError;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::StaleCopy;
 use crate::image::tree::Tree;
@@ -96,10 +95,7 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
         });
         let what = format!("list {}", path_of(&root.path).display());
         known.extend(entered.map_err(error::io(what))?);
-        tree.parts
-            .get_mut::<Skipped>()
-            .0
-            .extend(abridged(&root.path, skipped));
+        tree.skipped.extend(abridged(&root.path, skipped));
     }
     let nodes = &mut tree.copied.nodes;
     nodes.sort_by(|one, other| one.path.cmp(&other.path));

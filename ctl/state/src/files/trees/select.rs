@@ -350,15 +350,6 @@ pub(super) fn abridged(root: &[u8], mut skipped: Vec<String>) -> Vec<String> {
     skipped
 }
 
-/// On the source: what the copies lack at the freeze, as objects of `file-not-copied`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Skipped(pub(super) Vec<String>);
-
-/// Returns what the capture of the frozen `tree` has skipped, in the words of the survey.
-pub fn skipped_at_freeze(tree: &Tree) -> Vec<String> {
-    tree.parts.get::<Skipped>().cloned().unwrap_or_default().0
-}
-
 /// Names what the copy of a directory lacks.
 pub(super) fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
     let (path, mut lost) = (path_of(&entry.path).display(), Vec::new());

@@ -3,42 +3,13 @@
 use crate::files::trees::capture;
 use crate::files::trees::select::is_system;
 use crate::files::trees::select::select;
-use crate::files::trees::select::skipped_at_freeze;
 use crate::files::trees::select::Origin;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::image::trees::Root;
 use pmig_proto::SurveyOptions;
 use std::fs;
 use std::os::fd::AsFd;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::symlink;
-
-/// Captures a directory, a file with two names and a symlink that leads out of the tree.
-fn captured() -> Tree {
-    let root = tempfile::tempdir().expect("a directory");
-    let at = |name: &str| root.path().join(name);
-    fs::create_dir(at("empty")).expect("made");
-    fs::write(at("file"), "data").expect("written");
-    fs::hard_link(at("file"), at("twin")).expect("linked");
-    symlink("/etc", at("link")).expect("linked");
-    let mut tree = Tree::from(Image::empty(5));
-    tree.copied.roots.push(Root {
-        path: root.path().as_os_str().as_bytes().to_vec(),
-        is_optional: true,
-        is_shared: false,
-    });
-    capture::list(&mut tree, CaptureMode::Running).expect("listed");
-    tree
-}
-
-#[test]
-fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
-    let tree = captured();
-    assert_eq!((tree.files.len(), tree.copied.nodes.len()), (1, 4));
-    assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
-}
 
 #[test]
 fn a_socket_that_appears_after_the_survey_is_named() -> std::io::Result<()> {
@@ -49,7 +20,7 @@ fn a_socket_that_appears_after_the_survey_is_named() -> std::io::Result<()> {
     select(&mut tree, false, &options);
     std::os::unix::net::UnixListener::bind(root.path().join("late"))?;
     capture::list(&mut tree, CaptureMode::Frozen).expect("listed");
-    let skipped = skipped_at_freeze(&tree);
+    let skipped = tree.skipped.clone();
     assert!(matches!(&skipped[..], [text] if text.ends_with("/late (a socket, FIFO or device)")));
     Ok(())
 }
@@ -100,23 +71,6 @@ fn a_copy_that_lacks_what_a_program_could_use_is_a_risk() -> std::io::Result<()>
     let object = format!("{} (a socket, FIFO or device)", fifo.display());
     assert_eq!([risk(false), risk(true)], [Some(object), None]);
     Ok(())
-}
-
-#[test]
-fn values_of_a_peer_are_checked() {
-    let broken = |change: fn(&mut Tree)| {
-        let mut tree = captured();
-        change(&mut tree);
-        Tree::from_records(&tree.to_records()).is_err()
-    };
-    assert!(broken(|tree| tree.copied.roots[0].path = b"/".to_vec()));
-    assert!(broken(|tree| tree.copied.roots[0].path = b"/other".to_vec()));
-    assert!(broken(|tree| tree.copied.nodes.reverse()));
-    assert!(broken(|tree| tree.copied.nodes[0].target = b"x".to_vec()));
-    assert!(broken(|tree| tree.copied.nodes[0].node.path = 9999.into()));
-    assert!(broken(
-        |tree| tree.copied.nodes[0].node.mode = libc::S_IFBLK.into()
-    ));
 }
 
 #[test]

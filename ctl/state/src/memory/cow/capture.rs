@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the copy-on-write pages that a child still shares with its parent.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::cow::in_common;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::ranges::clip;

@@ -13,7 +13,6 @@
 //! The kernel does not wait for faults of an exiting thread. So its `clear_child_tid` word and robust futexes are sent
 //! before the thaw, together with the pages that threads use first.
 
-pub(crate) mod eligibility;
 pub(crate) mod log;
 pub mod missing_pages;
 pub(crate) mod page_map;

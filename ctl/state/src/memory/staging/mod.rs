@@ -14,5 +14,5 @@ pub(crate) mod huge_pages;
 pub(crate) mod mappings;
 pub(crate) mod plan;
 pub(crate) mod reshape;
-mod stale;
+pub(crate) mod stale;
 pub mod vessels;

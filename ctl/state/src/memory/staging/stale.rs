@@ -22,7 +22,7 @@ const POPULATED: ScanFilter = ScanFilter {
 };
 
 /// Returns those of the sorted `gaps` in which the process `pid` may have a page.
-pub(super) fn to_drop(pid: u32, gaps: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn to_drop(pid: u32, gaps: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
     for near in gaps.chunk_by(|one, next| next.start - one.end < NEAR) {
         if near.len() < MIN_GAPS {
@@ -37,38 +37,4 @@ pub(super) fn to_drop(pid: u32, gaps: &[Range<u64>]) -> io::Result<Vec<Range<u64
         found.extend(near.iter().filter(is_populated).cloned());
     }
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::restorer::testing::*;
-    use crate::vessels::spawn_options::SpawnOptions;
-    use pmig_wire::mm::vma;
-    use std::os::unix::fs::FileExt;
-
-    #[test]
-    #[ignore = "needs root"]
-    fn of_many_gaps_only_those_with_a_page_are_dropped() {
-        require_root();
-        let start = 0x1000_0000_0000;
-        let gap = |page: u64| start + page * PAGE_SIZE..start + (page + 2) * PAGE_SIZE;
-        let mut image = image(free_pid(1));
-        let flags = vma::READ | vma::WRITE | vma::MAY_WRITE | vma::NOHUGEPAGE;
-        add_vma(&mut image, start, 2000, flags);
-        let mut vessel = vessel(&image, &SpawnOptions::default());
-        vessel.build(&image).expect("build");
-        let path = procfs::path::of(vessel.pid(), "mem");
-        let memory = File::options().read(true).write(true).open(path);
-        let memory = memory.expect("mem");
-        for page in (2..1000).step_by(4).chain([0, 401, 996]) {
-            memory.write_all_at(b"x", gap(page).start).expect("write");
-        }
-        // This maps the zero page.
-        let read = memory.read_exact_at(&mut [0], gap(800).start);
-        read.expect("read");
-        let gaps: Vec<_> = (0..1000).step_by(4).chain([1500]).map(gap).collect();
-        let found = to_drop(vessel.pid(), &gaps).expect("scanned");
-        assert_eq!(found, [0, 400, 800, 996, 1500].map(gap));
-    }
 }

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the names on the source.
 
+use crate::image::accounts::Accounts;
+use crate::image::accounts::Id;
 use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
-use crate::resources::accounts::image::Accounts;
-use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss;
 use pmig_relay::spec::Endpoint;
 use pmig_sys::gone::UnlessGone;
@@ -22,14 +22,14 @@ pub fn describe(tree: &mut Tree) -> io::Result<()> {
     let mut ids = ids(tree);
     ids.extend(data_owners(tree)?);
     let named = ids.into_iter().map(|id| Ok((id, nss::name_of(id)?)));
-    let mut accounts = Accounts(named.collect::<io::Result<_>>()?);
+    let mut accounts = named.collect::<io::Result<Accounts>>()?;
     for id in unix_clients(tree) {
         // One without a name may be forwarded from the host that the service returns to.
         if let Some(name) = nss::name_of(id)? {
-            accounts.0.insert(id, Some(name));
+            accounts.insert(id, Some(name));
         }
     }
-    *tree.parts.get_mut() = accounts;
+    tree.accounts = accounts;
     Ok(())
 }
 
@@ -52,13 +52,6 @@ fn unix_clients(tree: &Tree) -> BTreeSet<Id> {
     }
     ids.retain(|id| !matches!(id, Id::User(0) | Id::Group(0)));
     ids
-}
-
-/// Gives a capture the names of its survey, for the restore of a checkpoint.
-pub fn inherit(tree: &mut Tree, survey: &Tree) {
-    if let Some(accounts) = survey.parts.get::<Accounts>() {
-        tree.parts.get_mut::<Accounts>().clone_from(accounts);
-    }
 }
 
 /// Returns the owners of a service's data, and of the logs and runtime files that the destination may create.
@@ -168,10 +161,7 @@ mod tests {
         tree.ties.image = Some(image);
         describe(&mut tree)?;
         let expected = [Id::User(1), Id::Group(1)].map(|id| (id, Some("daemon".to_owned())));
-        assert_eq!(
-            tree.parts.get::<Accounts>(),
-            Some(&Accounts(expected.into()))
-        );
+        assert_eq!(tree.accounts, expected.into());
         Ok(())
     }
 }

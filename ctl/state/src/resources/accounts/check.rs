@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Compares the source's accounts with this host's.
 
+use crate::image::accounts::Id;
 use crate::image::tree::Tree;
-use crate::resources::accounts::image::Accounts;
-use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
@@ -14,8 +13,7 @@ use std::io;
 
 /// Refuses each ID that stands for another account here, or whose account has another ID.
 pub fn obstacles(tree: &Tree) -> io::Result<Vec<ObstacleReport>> {
-    let accounts = tree.parts.get::<Accounts>().into_iter();
-    let wanted = accounts.flat_map(|accounts| &accounts.0);
+    let wanted = tree.accounts.iter();
     let wanted = Vec::from_iter(wanted.map(|(id, name)| (*id, name.as_deref())));
     let hosts = ["on the source", "on the destination"];
     let refusal = |Difference { text, command }| ObstacleReport {
@@ -86,6 +84,7 @@ fn differences(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::process::Image;
 
     /// Debian's base-passwd has daemon as UID and GID 1, and bin as 2.
@@ -118,7 +117,7 @@ mod tests {
             ),
         ] {
             let mut tree = Tree::from(Image::empty(5));
-            *tree.parts.get_mut() = Accounts([(id, name.map(str::to_owned))].into());
+            tree.accounts = [(id, name.map(str::to_owned))].into();
             let received = Tree::from_records(&tree.to_records()).expect("a tree");
             let found = obstacles(&received).expect("NSS answers").into_iter();
             let objects: String = found.map(|found| found.object).collect();

@@ -6,7 +6,6 @@
 
 pub mod capture;
 pub mod check;
-mod image;
 pub(crate) mod nss;
 pub mod renumber;
 pub(crate) mod resource;

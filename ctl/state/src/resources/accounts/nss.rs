@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Looks up this host's users and groups.
 
-use crate::resources::accounts::image::Id;
+use crate::image::accounts::Id;
 use crate::resources::accounts::table::Database;
 use nix::errno::Errno;
 use nix::unistd::Group;

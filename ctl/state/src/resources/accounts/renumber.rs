@@ -4,15 +4,12 @@
 //! The source translates what it sends, and keeps its own image as it is. The names travel with the new numbers, so the
 //! destination's [check](super::check) verifies the result, and refuses what has not been translated.
 
+use crate::image::accounts::Id;
 use crate::image::data;
-use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
 use crate::image::homefs::KINDS;
-use crate::image::mounts::Xattr;
 use crate::image::tree::Tree;
-use crate::resources::accounts::image::Accounts;
-use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
@@ -229,7 +226,7 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
             attribute.value.as_deref_mut().unwrap_or_default(),
         );
     }
-    for xattr in tree.parts.get_mut::<Vec<Xattr>>() {
+    for xattr in &mut tree.mount_xattrs {
         map.xattr(xattr.name.as_bytes(), &mut xattr.value);
     }
     for (spec, _) in tree
@@ -247,7 +244,7 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
         }
     }
 
-    let rules = tree.parts.get_mut::<FileRules>();
+    let rules = &mut tree.file_rules;
     let mut ownerships = Vec::from_iter(rules.runtime.iter_mut().map(|file| &mut file.ownership));
     for rule in rules.by_file.values_mut() {
         if let Rule::Log { file, directories } = rule {
@@ -265,10 +262,10 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
         {
             plain(&mut ancestor.uid, &mut ancestor.gid);
         }
-        data::set_workload(tree, Some(workload));
+        tree.workload = Some(workload);
     }
 
-    let Accounts(names) = tree.parts.get_mut();
+    let names = &mut tree.accounts;
     let there = |id: Id| match id {
         Id::User(uid) => Id::User(map.user(uid)),
         Id::Group(gid) => Id::Group(map.group(gid)),
@@ -284,9 +281,10 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures;
+    use crate::image::accounts::Accounts;
     use crate::image::process::Image;
     use crate::image::thread::ThreadCredentials;
-    use crate::restorer::testing;
     use pmig_host::workload::Workload;
     use zerocopy::FromZeros;
 
@@ -319,7 +317,7 @@ mod tests {
     }
 
     fn service(change: impl Fn(&mut Credentials)) -> Tree {
-        let mut tree = testing::image(7);
+        let mut tree = fixtures::image(7);
         let mut credentials = Credentials::new_zeroed();
         let Credentials {
             uid,
@@ -341,7 +339,7 @@ mod tests {
             credentials,
             groups,
         });
-        data::set_workload(&mut tree, Some(Workload::default()));
+        tree.workload = Some(Workload::default());
         tree
     }
 
@@ -362,8 +360,8 @@ mod tests {
         };
         let mut tree = service(|_| {});
         let named =
-            |all: [(Id, &str); 2]| Accounts(all.map(|(id, name)| (id, Some(name.into()))).into());
-        *tree.parts.get_mut() = named([(Id::User(101), "redis"), (Id::Group(101), "redis")]);
+            |all: [(Id, &str); 2]| Accounts::from(all.map(|(id, name)| (id, Some(name.into()))));
+        tree.accounts = named([(Id::User(101), "redis"), (Id::Group(101), "redis")]);
         apply(&mut tree, &map);
         let thread = tree.processes[0].threads[0]
             .credentials
@@ -376,18 +374,12 @@ mod tests {
             (103, 110, vec![105, 110])
         );
         assert_eq!(
-            tree.parts.get(),
-            Some(&named([
-                (Id::User(103), "redis"),
-                (Id::Group(110), "redis")
-            ]))
+            tree.accounts,
+            named([(Id::User(103), "redis"), (Id::Group(110), "redis")])
         );
 
-        *tree.parts.get_mut() = named([(Id::User(101), "redis"), (Id::User(103), "only")]);
+        tree.accounts = named([(Id::User(101), "redis"), (Id::User(103), "only")]);
         apply(&mut tree, &map);
-        assert_eq!(
-            tree.parts.get_mut::<Accounts>().0[&Id::User(103)].as_deref(),
-            Some("only")
-        );
+        assert_eq!(tree.accounts[&Id::User(103)].as_deref(), Some("only"));
     }
 }

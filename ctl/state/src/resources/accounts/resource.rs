@@ -2,10 +2,9 @@
 //! The [`Resource`] implementation for accounts.
 
 use crate::engine::prelude::*;
+use crate::image::accounts::Id;
 use crate::image::records::charge;
 use crate::image::records::parse;
-use crate::resources::accounts::image::Accounts;
-use crate::resources::accounts::image::Id;
 use pmig_wire::cred::Account;
 
 /// Each record costs the destination a lookup.
@@ -35,12 +34,12 @@ fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Resu
         _ => Id::Group(account.id.get()),
     };
     let name = (!name.is_empty()).then(|| String::from_utf8_lossy(name).into_owned());
-    tree.parts.get_mut::<Accounts>().0.insert(id, name);
+    tree.accounts.insert(id, name);
     Ok(())
 }
 
 fn encode(tree: &Tree, out: &mut Buffer) {
-    for (id, name) in (tree.parts.get::<Accounts>().iter()).flat_map(|accounts| &accounts.0) {
+    for (id, name) in &tree.accounts {
         let (Id::User(number) | Id::Group(number)) = *id;
         let account = Account {
             id: number.into(),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The local accounts of a host, which `doctor --peer` and the source of a service ask for .
 
-use crate::resources::accounts::image::Id;
+use crate::image::accounts::Id;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;

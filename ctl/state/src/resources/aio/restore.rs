@@ -78,9 +78,9 @@ pub(crate) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host_check;
     use crate::image::aio::AioImage;
     use crate::image::capture_mode::CaptureMode;
-    use crate::restorer;
     use zerocopy::FromZeros;
 
     #[test]
@@ -93,7 +93,7 @@ mod tests {
             context,
             events: Vec::new(),
         });
-        let found = restorer::check(&Tree::from(image), CaptureMode::Running, 0);
+        let found = host_check::check(&Tree::from(image), CaptureMode::Running, 0);
         assert!(found.iter().any(|one| one.code == "aio-cpus"));
     }
 }

@@ -178,7 +178,8 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use pmig_wire::file::FileKind;
     use pmig_wire::record::Reader;
     use zerocopy::FromZeros;
@@ -222,7 +223,7 @@ mod tests {
     fn the_module_is_told_where_the_agent_has_files() {
         let mut buffer = Buffer::default();
         objects(&tree(), 0, |id| (id == 3).then_some(40), &mut buffer);
-        let records = Reader::new(buffer.bytes()).map(|one| one.expect("a record"));
+        let records = Reader::new(&buffer.0).map(|one| one.expect("a record"));
         let kinds: Vec<Kind> = records.clone().map(|one| one.kind).collect();
         // Labels precede the records that refer to them.
         assert_eq!(

@@ -2,7 +2,7 @@
 //! The [`Resource`] implementation for AppArmor labels.
 
 use crate::engine::prelude::*;
-use crate::error::io;
+use crate::image::error::io;
 use crate::resources::apparmor;
 
 pub(crate) struct ApparmorResource;

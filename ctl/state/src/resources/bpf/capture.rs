@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the elements of BPF maps.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::tree::Tree;
 use pmig_sys::bpf;
 use std::os::fd::AsFd;

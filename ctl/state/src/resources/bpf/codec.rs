@@ -19,16 +19,6 @@ use std::collections::HashSet;
 /// Bytes of map elements per record.
 const PIECE: usize = 32 * 1024;
 
-impl Tree {
-    /// Returns the open files that refer to `map`.
-    pub(crate) fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> {
-        let number = self.file(map.map.file.get()).map(|of| of.file.special);
-        let leads_there =
-            move |of: &&OpenFile| of.kind() == FileKind::BpfMap && Some(of.file.special) == number;
-        self.files.iter().filter(leads_there)
-    }
-}
-
 /// Decodes a `BpfMap` or `BpfData` record.
 pub(crate) fn take(maps: &mut Vec<BpfImage>, record: &Record<'_>) -> Result<(), ImageError> {
     if record.kind == Kind::BpfMap {
@@ -110,7 +100,7 @@ pub(crate) fn complete(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::fixtures::file;
     use crate::image::process::Image;
     use pmig_wire::bpf::BpfMap;
     use zerocopy::FromZeros;
@@ -144,7 +134,7 @@ mod tests {
         let mut bytes = Buffer::default();
         encode(&tree.bpf_maps, &mut bytes);
         let mut maps = Vec::new();
-        for record in pmig_wire::record::Reader::new(bytes.bytes()) {
+        for record in pmig_wire::record::Reader::new(&bytes.0) {
             take(&mut maps, &record.expect("a record")).expect("a good record");
         }
         assert_eq!(maps, tree.bpf_maps);

@@ -100,9 +100,9 @@ fn map(restorer: &FileRestorer<'_>, one: &BpfImage) -> Result<(), VesselError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host_check;
     use crate::image::capture_mode::CaptureMode;
     use crate::image::process::Image;
-    use crate::restorer;
     use pmig_wire::bpf::BpfMap;
     use zerocopy::FromZeros;
 
@@ -117,7 +117,7 @@ mod tests {
                 map,
                 elements: Vec::new(),
             });
-            let found = restorer::check(&tree, CaptureMode::Running, 0);
+            let found = host_check::check(&tree, CaptureMode::Running, 0);
             found.iter().any(|one| one.code == "bpf-cpus")
         };
         assert!(!found(1));

@@ -224,11 +224,11 @@ fn attributes(directory: &Path) -> io::Result<Vec<(String, String)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::testing;
+    use crate::fixtures;
 
     #[test]
     fn settings_have_one_line_and_can_be_written() {
-        let directory = testing::directory();
+        let directory = fixtures::directory();
         let file = |name: &str, text: &str| {
             let path = directory.path().join(name);
             fs::write(&path, text).expect("written");
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_cannot_be_read_is_an_error() {
-        let directory = testing::directory();
+        let directory = fixtures::directory();
         let path = directory.path().join("memory.max");
         fs::create_dir(&path).expect("created");
         assert!(setting(&path, &is_setting).is_err());

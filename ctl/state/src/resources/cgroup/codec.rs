@@ -137,6 +137,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::cgroup::CONTROLLERS;
     use crate::image::process::Image;
 

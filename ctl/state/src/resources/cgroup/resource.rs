@@ -4,7 +4,7 @@
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
-use crate::error::io;
+use crate::image::error::io;
 use crate::resources::cgroup;
 use crate::resources::cgroup::filters;
 use crate::resources::cgroup::restore::CgroupSubtree;

@@ -193,45 +193,10 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-impl Tree {
-    /// Returns its container, if that is one of LXC or Incus.
-    pub fn system_container(&self) -> Option<&ContainerImage> {
-        self.container.as_ref().filter(|own| own.engine.is_system())
-    }
-
-    /// Returns whether other containers of its pod move with it.
-    pub fn has_siblings(&self) -> bool {
-        self.container
-            .as_ref()
-            .is_some_and(|own| !own.siblings.is_empty())
-    }
-
-    /// Returns whether one of them brings what they share.
-    pub fn is_follower(&self) -> bool {
-        self.container.as_ref().is_some_and(|own| own.is_follower)
-    }
-
-    /// Returns whether one of them brings its IPC objects and its `/dev/shm`.
-    pub(crate) fn is_ipc_follower(&self) -> bool {
-        self.container
-            .as_ref()
-            .is_some_and(|own| own.is_follower && own.shares_ipc)
-    }
-
-    /// Returns the UID of the user whose rootless container it is.
-    pub fn container_user(&self) -> Option<u32> {
-        self.container.as_ref()?.engine.user()
-    }
-
-    /// Returns whether a container engine connects its network namespace to the host, and disconnects it.
-    pub fn has_engines_network(&self) -> bool {
-        self.container.is_some() && self.system_container().is_none()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image;
     use crate::image::process;
 

@@ -3,8 +3,8 @@
 
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
-use crate::error;
 use crate::image;
+use crate::image::error;
 use crate::image::file::OpenFile;
 use crate::image::inet::InetSocketImage;
 use crate::image::namespaces::NamespaceImage;
@@ -169,19 +169,4 @@ fn needs_siblings(tree: &Tree) -> Option<String> {
         && tree.is_ipc_follower()
         && (uses_ipc || tree.files.iter().any(is_posix));
     is_used.then(|| "several containers of its pod use IPC objects or /dev/shm".to_owned())
-}
-
-impl User {
-    /// Returns the user with the IDs that he has in `tree`, if that is his rootless container. The destination verifies them
-    /// against the user namespace that his engine creates.
-    pub(crate) fn for_tree(&self, tree: &Tree) -> Self {
-        let own = tree
-            .user_namespace
-            .as_ref()
-            .filter(|_| tree.container_user() == Some(self.uid));
-        Self {
-            container_ids: own.map(|own| own.ranges()).filter(|ids| !ids.has_user(0)),
-            ..self.clone()
-        }
-    }
 }

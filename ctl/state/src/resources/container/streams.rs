@@ -13,8 +13,6 @@ use crate::vessels::syscall_list::List;
 use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
 use pmig_runtime::container::image::Container;
-use pmig_runtime::container::log::LogCursor;
-use pmig_runtime::container::log::Output;
 use pmig_runtime::created::CreatedContainer;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::mountinfo;
@@ -38,32 +36,8 @@ const CHUNK: usize = 32 << 10;
 const MAX_CONSOLES: usize = 64;
 const OPEN_FLAGS: i32 = libc::O_NOCTTY | libc::O_NONBLOCK;
 
-/// The part of a tree.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Streams {
-    consoles: Vec<(Console, Vec<u8>)>,
-    output: Vec<Output>,
-    /// Not encoded.
-    log: Option<LogCursor>,
-}
-
-fn consoles(tree: &Tree) -> &[(Console, Vec<u8>)] {
-    tree.parts.get::<Streams>().map_or(&[], |own| &own.consoles)
-}
-
-impl Tree {
-    /// Returns whether the processes use a terminal of their container.
-    pub(crate) fn has_console(&self) -> bool {
-        !consoles(self).is_empty()
-    }
-}
-
-fn output(tree: &Tree) -> &[Output] {
-    tree.parts.get::<Streams>().map_or(&[], |own| &own.output)
-}
-
 pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
-    let own = tree.parts.get_mut::<Streams>();
+    let own = &mut tree.streams;
     match record.kind {
         Kind::Console => {
             parse::<Console>(record).map(|(one, path)| own.consoles.push((*one, path.to_vec())))
@@ -74,10 +48,11 @@ pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageEr
 }
 
 pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
-    consoles(tree)
+    tree.streams
+        .consoles
         .iter()
         .for_each(|(one, path)| out.record(one, path));
-    for (stream, bytes) in output(tree) {
+    for (stream, bytes) in &tree.streams.output {
         let stream = (*stream).into();
         bytes
             .chunks(CHUNK)
@@ -87,14 +62,18 @@ pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
 
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let most = tree.container.as_ref().map_or(0, |_| MAX_CONSOLES);
-    if consoles(tree).len() > most || !consoles(tree).iter().all(|(_, path)| is_plain(path)) {
+    if tree.streams.consoles.len() > most
+        || !tree.streams.consoles.iter().all(|(_, path)| is_plain(path))
+    {
         return invalid(
             Kind::Console,
             0,
             "it is no container's, or has an invalid path",
         );
     }
-    match output(tree)
+    match tree
+        .streams
+        .output
         .iter()
         .all(|(stream, _)| tree.container.is_some() && [1, 2].contains(stream))
     {
@@ -106,7 +85,7 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
 /// Remembers where the rest of the container's log begins.
 pub(super) fn watch(tree: &mut Tree, container: Option<&Container>) {
     if let Some(own) = container {
-        tree.parts.get_mut::<Streams>().log.clone_from(&own.log);
+        tree.streams.log.clone_from(&own.log);
     }
 }
 
@@ -132,7 +111,7 @@ pub(super) fn capture(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
             consoles.push((take_console(tree, &one.point)?, one.point.clone()));
         }
     }
-    let own = tree.parts.get_mut::<Streams>();
+    let own = &mut tree.streams;
     own.consoles = consoles;
     if let (Some(log), CaptureMode::Frozen) = (own.log.take(), mode) {
         own.output = log.rest()?;
@@ -268,7 +247,7 @@ pub(super) fn restore(tree: &Tree, restore: &Restore<'_>) -> Result<(), VesselEr
     };
     let work = || {
         let streams = created.streams();
-        for stream in output(tree).chunk_by(|one, next| one.0 == next.0) {
+        for stream in tree.streams.output.chunk_by(|one, next| one.0 == next.0) {
             let mut end = File::from(streams[stream[0].0 as usize].try_clone_to_owned()?);
             // The line discipline has processed it once.
             if let Ok(termios) = terminal::termios(end.as_fd()) {
@@ -282,7 +261,7 @@ pub(super) fn restore(tree: &Tree, restore: &Restore<'_>) -> Result<(), VesselEr
                     .collect::<Vec<u8>>(),
             )?;
         }
-        for (one, path) in consoles(tree) {
+        for (one, path) in &tree.streams.consoles {
             let (file, [input, output, control, local]) =
                 (open_console(tree, path)?, one.modes.map(|word| word.get()));
             let Console {
@@ -360,14 +339,18 @@ pub(super) fn control(
     restore: &mut Restore<'_>,
     index: usize,
 ) -> Result<(), VesselError> {
-    let mut own = consoles(tree)
+    let mut own = tree
+        .streams
+        .consoles
         .iter()
         .filter(|(one, _)| one.session.get() == tree.processes[index].pid());
     own.try_for_each(|one| ask((tree, restore), one, |_| *args![libc::TIOCSCTTY, 0]))
 }
 
 pub(super) fn set_foreground(tree: &Tree, restore: &mut Restore<'_>) -> Result<(), VesselError> {
-    let mut own = consoles(tree)
+    let mut own = tree
+        .streams
+        .consoles
         .iter()
         .filter(|(one, _)| one.session.get() != 0);
     own.try_for_each(|one| {

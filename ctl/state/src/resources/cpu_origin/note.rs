@@ -130,7 +130,7 @@ pub fn describe(tree: &mut Tree, may_use_all: bool) -> io::Result<()> {
     let note = file.map_or(Ok(None), |file| Note::load(&file))?;
     let origin = note.and_then(|note| note.apply(tree, possible));
     let cpus = origin.unwrap_or(possible).into();
-    *tree.parts.get_mut() = (!may_use_all).then_some(CpuOrigin { cpus });
+    tree.cpu_origin = (!may_use_all).then_some(CpuOrigin { cpus });
     Ok(())
 }
 

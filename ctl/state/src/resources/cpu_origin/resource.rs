@@ -15,13 +15,7 @@ impl Resource for CpuOriginResource {
         Codec {
             kinds: &[Kind::CpuOrigin],
             decode,
-            encode: |tree, out| {
-                out.records(
-                    tree.parts
-                        .get::<Option<CpuOrigin>>()
-                        .map_or(&[], Option::as_slice),
-                )
-            },
+            encode: |tree, out| out.records(tree.cpu_origin.as_slice()),
             ..Codec::NONE
         }
     }
@@ -48,6 +42,6 @@ fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<()
             "no host has that many CPUs",
         );
     }
-    *tree.parts.get_mut() = Some(*origin);
+    tree.cpu_origin = Some(*origin);
     Ok(())
 }

@@ -8,17 +8,12 @@ use pmig_host::workload::Workload;
 
 /// Returns the workload that the processes are, if the destination replicates data.
 pub fn workload(tree: &Tree) -> Option<&Workload> {
-    tree.parts.get::<Option<Workload>>()?.as_ref()
+    tree.workload.as_ref()
 }
 
 /// Like [`workload`], but not for a rootless container, whose files are treated like those of any user's process.
 pub fn root_workload(tree: &Tree) -> Option<&Workload> {
     workload(tree).filter(|_| tree.container_user().is_none())
-}
-
-/// Sets that workload.
-pub fn set_workload(tree: &mut Tree, workload: Option<Workload>) {
-    *tree.parts.get_mut() = workload;
 }
 
 /// Returns its data.

@@ -70,7 +70,7 @@ pub fn workload_among(records: &[u8]) -> Result<Option<Workload>, ImageError> {
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     charge(counts.of(Kind::Workload), MAX_BYTES, record)?;
     let (header, json) = parse::<filesync::Workload>(record)?;
-    add(tree.parts.get_mut(), header.item.get() as usize, json).ok_or(ImageError::Invalid {
+    add(&mut tree.workload, header.item.get() as usize, json).ok_or(ImageError::Invalid {
         kind: Kind::Workload,
         object: header.item.get().into(),
         reason: "it is malformed or out of order",

@@ -3,9 +3,9 @@
 //! (Documentation/filesystems/proc.rst).
 
 use crate::compat::facts::HostClocks;
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::fdtable::Holder;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Chooses the rules for open files.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::manifest::is_elsewhere;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
-use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
@@ -35,9 +34,8 @@ const HOST_CACHES: [&str; 3] = ["/var/lib/sss/mc", "/var/cache/nscd", "/var/db/n
 /// How many bytes tell text from binary data.
 const SAMPLE: u64 = 512;
 
-pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
-    let rules = rules(tree, mode)?;
-    tree.parts.get_mut::<FileRules>().by_file = rules;
+pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
+    tree.file_rules.by_file = rules(tree, mode)?;
     Ok(())
 }
 

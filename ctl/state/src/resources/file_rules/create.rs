@@ -50,7 +50,7 @@ pub(crate) fn logs(tree: &Tree) -> Result<(), VesselError> {
 
 /// Creates the runtime files. `host_pid` maps the index of a process to its PID on this host, which is the one that
 /// `ExecReload=` and `ExecStop=` need.
-pub(super) fn runtime_files(
+pub(crate) fn runtime_files(
     tree: &Tree,
     host_pid: impl Fn(usize) -> Option<u32>,
 ) -> Result<(), VesselError> {

@@ -17,7 +17,6 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::file_rules::rule;
-use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Listing;
 use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
@@ -99,7 +98,7 @@ pub fn add_missing_rules(tree: &mut Tree) {
             false => (file.id(), Rule::Cookie(file.file.inode.get())),
         }),
     );
-    tree.parts.get_mut::<FileRules>().by_file.extend(rules);
+    tree.file_rules.by_file.extend(rules);
 }
 
 /// Returns the rule for a directory of frozen processes that is not at its start.
@@ -185,7 +184,7 @@ pub(crate) fn is_position(rule: &Rule) -> bool {
 }
 
 /// Returns the position in this host's `directory` that stands for the source's `position`, if there is one.
-pub(super) fn locate(mut directory: &File, rule: &Rule, position: u64) -> io::Result<Option<u64>> {
+pub(crate) fn locate(mut directory: &File, rule: &Rule, position: u64) -> io::Result<Option<u64>> {
     let kind = statfs::fstatfs(directory)?.filesystem_type();
     Ok(match rule {
         Rule::SharedPosition => is_shared(kind).then_some(position),

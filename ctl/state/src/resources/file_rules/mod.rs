@@ -2,11 +2,9 @@
 //! Files that their size and mtime do not identify: logs, caches of the host, equal copies, and what a service has in `/run`.
 //! Also the positions in directories.
 
-mod capture;
+pub(crate) mod capture;
 pub(crate) mod create;
 pub mod listing;
 pub(crate) mod resource;
 pub mod runtime_files;
-mod shared_memory;
-#[cfg(test)]
-mod tests;
+pub(crate) mod shared_memory;

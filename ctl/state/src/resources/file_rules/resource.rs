@@ -3,10 +3,9 @@
 
 use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
-use crate::error::io;
 use crate::files::digests;
 use crate::image::data;
-use crate::image::file_rules::FileRules;
+use crate::image::error::io;
 use crate::image::file_rules::Rule;
 use crate::image::records::charge;
 use crate::image::records::parse;
@@ -74,7 +73,7 @@ impl Leftover for (PidFiles, SharedMemory) {
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     charge(counts.of(Kind::FileRule), MAX_BYTES, record)?;
     let (header, json) = parse::<FileRule>(record)?;
-    let (id, rules) = (header.file.get(), tree.parts.get_mut::<FileRules>());
+    let (id, rules) = (header.file.get(), &mut tree.file_rules);
     let added = match id {
         NOT_OPEN => serde_json::from_slice(json).map(|file| rules.runtime.push(file)),
         _ => serde_json::from_slice(json).map(|rule| rules.add(id, rule)),
@@ -83,9 +82,7 @@ fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Resu
 }
 
 fn encode(tree: &Tree, out: &mut Buffer) {
-    let Some(rules) = tree.parts.get::<FileRules>() else {
-        return;
-    };
+    let rules = &tree.file_rules;
     let open = rules.by_file.iter().flat_map(|(id, rule)| {
         rule.split()
             .into_iter()
@@ -101,9 +98,7 @@ fn encode(tree: &Tree, out: &mut Buffer) {
 }
 
 fn validate(tree: &Tree) -> Result<(), ImageError> {
-    let Some(rules) = tree.parts.get::<FileRules>() else {
-        return Ok(());
-    };
+    let rules = &tree.file_rules;
     let is_workload = data::root_workload(tree).is_some();
     for (id, rule) in &rules.by_file {
         let fits = tree.file(*id).is_some_and(|of| match rule {

@@ -10,7 +10,6 @@ use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
 use crate::image::file_rules::runtime_files;
 use crate::image::file_rules::Claim;
-use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::RuntimeFile;
 use crate::image::file_rules::RuntimeKind;
@@ -51,7 +50,7 @@ const MAX_PID_FILE_BYTES: u64 = 1024;
 
 /// Tells a capture what its survey has found.
 pub fn inherit(tree: &mut Tree, survey: &Tree) {
-    tree.parts.get_mut::<FileRules>().runtime = runtime_files(survey).to_vec();
+    tree.file_rules.runtime = runtime_files(survey).to_vec();
 }
 
 pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
@@ -89,7 +88,7 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
 
 /// Returns whether `directory` is root's and has PID files, all of `pids`. If it has the unit's name, it then counts as its
 /// `RuntimeDirectory=`.
-pub(super) fn has_only_pid_files_of(directory: &Path, pids: &[u32]) -> io::Result<bool> {
+pub(crate) fn has_only_pid_files_of(directory: &Path, pids: &[u32]) -> io::Result<bool> {
     let metadata = fs::symlink_metadata(directory)?;
     if !metadata.is_dir() || metadata.uid() != 0 || metadata.mode() & 0o022 != 0 {
         return Ok(false);
@@ -119,7 +118,7 @@ fn users_outside(unit: &str) -> io::Result<HashSet<u32>> {
     Ok(users)
 }
 
-pub(super) fn describe_below(
+pub(crate) fn describe_below(
     tree: &mut Tree,
     run: &Path,
     declared: &[PathBuf],
@@ -170,7 +169,7 @@ pub(super) fn describe_below(
             tree.files.push(follower(id, file.path.clone(), &status));
         }
     }
-    tree.parts.get_mut::<FileRules>().runtime = found;
+    tree.file_rules.runtime = found;
     Ok(())
 }
 

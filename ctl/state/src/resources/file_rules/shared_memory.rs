@@ -23,14 +23,14 @@ use std::os::unix::fs::MetadataExt;
 
 /// The files in `/dev/shm` and `/run` that were sent, that it has mapped for writing, and that no other process has open.
 #[derive(Debug)]
-pub(super) struct SharedMemory {
+pub(crate) struct SharedMemory {
     files: Vec<StaleCopy>,
     /// Its accounts. Another's file stays, since its owner may open it again.
     users: Vec<u32>,
 }
 
 impl SharedMemory {
-    pub(super) fn of(tree: &Tree) -> Self {
+    pub(crate) fn of(tree: &Tree) -> Self {
         let mut files = Vec::new();
         for offer in tree.offered() {
             let path = &offer.first.path;

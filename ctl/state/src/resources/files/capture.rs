@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Flushes the regular files of frozen processes to storage and refreshes their metadata in the image.
 
-use crate::error::io;
-use crate::error::CaptureError;
-use crate::files::credentials::assume_user;
 use crate::files::held::hold;
 use crate::files::held::link;
 use crate::files::held::places;
+use crate::image::credentials::assume_user;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;

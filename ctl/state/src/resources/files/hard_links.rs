@@ -2,9 +2,9 @@
 //! Finds another hard link for files whose opened name has been unlinked, as happens to every `sem_open` semaphore.
 //! Such files migrate under the remaining name.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use nix::fcntl::openat2;

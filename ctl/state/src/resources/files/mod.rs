@@ -10,5 +10,7 @@ pub(crate) mod codec;
 pub(crate) mod former_names;
 pub(crate) mod hard_links;
 pub(crate) mod ownership;
+#[cfg(test)]
+mod race_tests;
 pub(crate) mod resource;
 pub(crate) mod restore;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the owner and mode of the files that non-root processes have open.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::files::held::HeldFile;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use pmig_sys::file;

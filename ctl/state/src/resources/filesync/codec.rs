@@ -1,15 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of file synchronization.
 
-use crate::files::databases::StoredId;
-use crate::files::databases::StoredIds;
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::FileAttribute;
 use crate::image::filesync::FileBuild;
-use crate::image::filesync::ManifestEntry;
 use crate::image::filesync::StaleCopy;
+use crate::image::filesync::StoredId;
 use crate::image::limits::MAX_FILES;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -24,13 +21,9 @@ use pmig_wire::filesync::Build;
 use pmig_wire::filesync::Directory;
 use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
 use pmig_wire::filesync::MAX_BUILD_ID;
-use pmig_wire::ghost_files::Contents;
-use pmig_wire::ghost_files::CONTENTS_OFFERED;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
 
 /// Maximum total size of all extended attributes, in bytes.
 const MAX_ATTRIBUTE_BYTES: usize = 1 << 26;
@@ -115,13 +108,12 @@ pub(crate) fn take(
             let Some((pid, address)) = fields else {
                 return invalid(kind, file.into(), "the tail is no PID and address");
             };
-            let all = &mut tree.parts.get_mut::<StoredIds>().0;
-            all.push(StoredId {
+            tree.stored_ids.push(StoredId {
                 file,
                 pid: u32::from_le_bytes(pid),
                 address: u64::from_le_bytes(address),
             });
-            bounded(kind, all.len())
+            bounded(kind, tree.stored_ids.len())
         }
         _ => Err(ImageError::Unconsumed(kind)),
     }
@@ -185,71 +177,16 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-impl Tree {
-    /// Returns the build of file `id`, if it is an ELF file with a build ID.
-    pub fn build(&self, id: u32) -> Option<&FileBuild> {
-        let index = self
-            .builds
-            .binary_search_by_key(&id, |one| one.build.file.get())
-            .ok()?;
-        self.builds.get(index)
-    }
-
-    /// Returns the owner and mode that file `id` had on the source, if they were recorded.
-    pub(crate) fn access(&self, id: u32) -> Option<&Access> {
-        let found = self.access.binary_search_by_key(&id, |one| one.file.get());
-        self.access.get(found.ok()?)
-    }
-
-    /// Returns the extended attributes of the inode that open file `id` represents.
-    pub(crate) fn attributes_of(&self, id: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let first = self.attributes.partition_point(|one| one.file < id);
-        let own = self.attributes.get(first..).unwrap_or_default().iter();
-        own.take_while(move |one| one.file == id)
-            .filter_map(|one| Some((one.name.as_slice(), one.value.as_deref()?)))
-    }
-
-    /// Returns the paths at which the destination creates something other than a copy: deleted files and directories,
-    /// FIFOs, unix sockets.
-    pub(crate) fn ghost_paths(&self) -> BTreeSet<&[u8]> {
-        let is_in_directory = |of: &&OpenFile| of.is_made() && !of.is_memory_file();
-        let files = self.files.iter().filter(is_in_directory);
-        let sockets = self.unix_sockets.iter().filter(|end| self.needs_place(end));
-        let paths = files.map(|of| of.path.as_slice());
-        let paths = paths.chain(sockets.map(|end| self.unix_path(end)));
-        paths.filter(|path| is_plain(path)).collect()
-    }
-
-    /// Returns the file manifest: the files that the source offers.
-    pub fn offered(&self) -> Vec<ManifestEntry<'_>> {
-        let mut of_object: HashMap<_, Vec<&OpenFile>> = HashMap::new();
-        for of in self.files.iter().filter(|of| of.can_be_offered()) {
-            of_object.entry(of.object()).or_default().push(of);
-        }
-        let is_offered = |one: &&Contents| one.flags.get() & CONTENTS_OFFERED != 0;
-        let offer = |contents: &Contents| {
-            let first = self.file(contents.file.get())?;
-            Some(ManifestEntry {
-                first,
-                group: of_object.remove(&first.object())?,
-                contents: *contents,
-            })
-        };
-        self.contents
-            .iter()
-            .filter(is_offered)
-            .filter_map(offer)
-            .collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use crate::image::process::Image;
     use pmig_host::paths::ancestor_directories;
     use pmig_wire::file::open;
+    use pmig_wire::ghost_files::Contents;
+    use pmig_wire::ghost_files::CONTENTS_OFFERED;
     use zerocopy::FromZeros;
 
     fn tree() -> Tree {

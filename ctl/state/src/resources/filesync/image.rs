@@ -81,3 +81,11 @@ pub struct ManifestEntry<'a> {
     /// Its metadata.
     pub contents: Contents,
 }
+
+/// Where the process `pid` remembers the device and inode number of the open file `file`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredId {
+    pub(crate) file: u32,
+    pub(crate) pid: u32,
+    pub(crate) address: u64,
+}

@@ -2,7 +2,6 @@
 //! The [`Resource`] implementation for copied files and the metadata of files.
 
 use crate::engine::prelude::*;
-use crate::error::io;
 use crate::files::databases;
 use crate::files::digests;
 use crate::files::directories;
@@ -10,6 +9,7 @@ use crate::files::manifest;
 use crate::files::plan;
 use crate::files::stale_copies;
 use crate::files::trees;
+use crate::image::error::io;
 use crate::image::filesync::FileAttribute;
 use crate::resources::filesync;
 use crate::resources::filesync::tree_codec;
@@ -135,7 +135,7 @@ fn encode(tree: &Tree, out: &mut Buffer) {
     }
     tree_codec::encode(&tree.copied, out);
     out.records(&tree.databases);
-    for stored in databases::stored_ids(tree) {
+    for stored in &tree.stored_ids {
         let file = stored.file.into();
         let tail = [&stored.pid.to_le_bytes()[..], &stored.address.to_le_bytes()].concat();
         out.record(&Database { file }, &tail);

@@ -94,3 +94,58 @@ pub(crate) fn validate(trees: &CopiedTrees) -> Result<(), ImageError> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::codec::tree::TreeCodec;
+    use crate::files::trees::capture;
+    use crate::image::capture_mode::CaptureMode;
+    use crate::image::process::Image;
+    use crate::image::tree::Tree;
+    use crate::image::trees::Root;
+    use std::fs;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::symlink;
+
+    /// Captures a directory, a file with two names and a symlink that leads out of the tree.
+    fn captured() -> Tree {
+        let root = tempfile::tempdir().expect("a directory");
+        let at = |name: &str| root.path().join(name);
+        fs::create_dir(at("empty")).expect("made");
+        fs::write(at("file"), "data").expect("written");
+        fs::hard_link(at("file"), at("twin")).expect("linked");
+        symlink("/etc", at("link")).expect("linked");
+        let mut tree = Tree::from(Image::empty(5));
+        tree.copied.roots.push(Root {
+            path: root.path().as_os_str().as_bytes().to_vec(),
+            is_optional: true,
+            is_shared: false,
+        });
+        capture::list(&mut tree, CaptureMode::Running).expect("listed");
+        tree
+    }
+
+    #[test]
+    fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
+        let tree = captured();
+        assert_eq!((tree.files.len(), tree.copied.nodes.len()), (1, 4));
+        assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+    }
+
+    #[test]
+    fn values_of_a_peer_are_checked() {
+        let broken = |change: fn(&mut Tree)| {
+            let mut tree = captured();
+            change(&mut tree);
+            Tree::from_records(&tree.to_records()).is_err()
+        };
+        assert!(broken(|tree| tree.copied.roots[0].path = b"/".to_vec()));
+        assert!(broken(|tree| tree.copied.roots[0].path = b"/other".to_vec()));
+        assert!(broken(|tree| tree.copied.nodes.reverse()));
+        assert!(broken(|tree| tree.copied.nodes[0].target = b"x".to_vec()));
+        assert!(broken(|tree| tree.copied.nodes[0].node.path = 9999.into()));
+        assert!(broken(
+            |tree| tree.copied.nodes[0].node.mode = libc::S_IFBLK.into()
+        ));
+    }
+}

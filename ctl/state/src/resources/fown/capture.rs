@@ -2,10 +2,10 @@
 //! Captures the signal owners of open files through a duplicate fd (`F_GETOWN_EX`, `F_GETSIG`, `F_GETOWNER_UIDS`;
 //! fs/fcntl.c).
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::pidfd::capture::numbers;

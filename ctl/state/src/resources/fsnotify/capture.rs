@@ -4,10 +4,10 @@
 //! `/proc/PID/fdinfo` identifies them only by inode (fs/notify/fdinfo.c). Their paths are found through file handles,
 //! among the tree's open files, or by a [walk](super::walk).
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::fsnotify::DELETED;
 use crate::image::limits::MAX_WATCHES;

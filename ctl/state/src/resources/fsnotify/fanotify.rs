@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures fanotify groups and their marks.
 
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::CaptureError;
 use crate::image::fsnotify::Mark;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::watchers;

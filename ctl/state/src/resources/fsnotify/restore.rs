@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores inotify watches and fanotify marks. The agent adds them last, so that the restore itself causes no events.
 
-use crate::files::credentials;
 use crate::files::plan::Plan;
+use crate::image::credentials;
 use crate::image::file::OpenFile;
 use crate::image::fsnotify::deleted_file;
 use crate::image::fsnotify::Mark;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures ghost files and sends their data: anonymous shared memory, memfds and deleted files.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::blocks;
-use crate::files::credentials::assume_user;
 use crate::files::held;
 use crate::files::held::open_again;
 use crate::files::held::HeldFile;
 use crate::files::stream::header;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::credentials::assume_user;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::hugetlb::HugetlbImage;
 use crate::image::ranges;

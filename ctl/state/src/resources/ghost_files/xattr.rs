@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the extended attributes, including ACLs, of files that the destination creates.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::xattrs::belongs_to_file;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::filesync::FileAttribute;
 use crate::image::tree::Tree;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the processes' homefs (FUSE) mounts and the file locks held through them.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::host_path::host_path;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::KINDS;

@@ -2,12 +2,12 @@
 //! Selects the directories that are served to processes that can get no view of this host, since they have another home
 //! node: working directories, and those of open data files.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::manifest;
 use crate::files::stale_copies::restore::stale_copies_of;
 use crate::files::trees::select as trees;
 use crate::files::trees::select::Origin;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::ServedDirectory;

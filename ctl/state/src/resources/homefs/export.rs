@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts the homefs server on the home node, and hands it the file locks of the frozen processes.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::homefs::HomefsImage;
 use crate::image::tree::Tree;
 use crate::resources::homefs::grants;

@@ -8,6 +8,7 @@ use pmig_relay::files::FileUser;
 use pmig_relay::files::MountPoint;
 use pmig_relay::files::Place;
 use pmig_relay::view;
+use pmig_wire::file::FileLock;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::ties::Homefs;
@@ -234,6 +235,17 @@ impl HomefsRecords {
     pub fn view(&self) -> Option<&View> {
         self.image.as_ref()?.view.as_ref()
     }
+}
+
+/// A lock that the module restores instead of a vessel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClaimedLock {
+    /// The index of its process, or `None` if only a mapping keeps its open file.
+    pub(crate) process: Option<usize>,
+    /// The device and inode number of its file.
+    pub(crate) inode: (u64, u64),
+    /// Its kind and range.
+    pub(crate) lock: FileLock,
 }
 
 #[cfg(test)]

@@ -190,14 +190,6 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
     found
 }
 
-/// Returns a survey without its served directories, for a user who may not mount them, and the notes on that.
-pub fn decline(records: &[u8]) -> Option<(Vec<u8>, Vec<Found>)> {
-    HomefsImage::among(records).filter(|image| image.view.is_none())?;
-    let mut tree = Tree::from_records(records).ok()?;
-    let notes = decide(&mut tree, false, true);
-    Some((tree.to_records(), notes))
-}
-
 /// Creates the missing components of a mount point. They stay: removing one would unmount it for others.
 fn make_mount_point(directory: &ServedDirectory) -> io::Result<()> {
     let paths = ancestor_directories(&directory.path).into_iter();

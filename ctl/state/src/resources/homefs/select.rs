@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decides whether processes visit, and so keep the files of their home node, or emigrate.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::manifest;
 use crate::files::stale_copies::restore::stale_copies_of;
 use crate::files::trees::select::working_directories;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::homefs::is_system;
 use crate::image::homefs::HomefsImage;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the options and conntrack NAT of IPv4 and IPv6 sockets, and selects the addresses that migrate with them.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::inet::address_of;
 use crate::image::inet::to_wire;
 use crate::image::inet::InetSocketImage;
@@ -17,7 +17,6 @@ use crate::resources::inet::conntrack;
 use crate::resources::netns::configuration;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
-use crate::undo_log::network::NatMapping;
 use nix::sched::CloneFlags;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
@@ -111,7 +110,7 @@ pub(crate) fn translate(tree: &mut Tree) -> Result<(), CaptureError> {
     let ends = &mut tree.inet_sockets;
     let found = setns::outside(|| {
         for end in ends.iter_mut().filter(|end| end.connection.is_some()) {
-            let own = NatMapping::of(end.own(), end.peer())?;
+            let own = conntrack::mapping_of(end.own(), end.peer())?;
             end.translation = own.map(|own| {
                 let (family, address) = to_wire(own.outside.ip());
                 inet::Translation {

@@ -19,7 +19,6 @@ use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::Group;
-use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::Translation;
@@ -45,15 +44,6 @@ const MAX_GROUPS: usize = 1024;
 const MAX_NAME: usize = 15;
 /// Maximum number of addresses that migrate.
 const MAX_ADDRESSES: usize = 256;
-
-impl Tree {
-    /// Returns the migrating addresses that belong to the host rather than to the tree's own network namespace.
-    pub fn host_addresses(&self) -> impl Iterator<Item = &MovedAddress> {
-        let is_of_host =
-            |one: &&MovedAddress| self.network.is_none() || one.flags.get() & OUTSIDE != 0;
-        self.addresses.iter().filter(is_of_host)
-    }
-}
 
 /// Decodes one record of this module. `size` accumulates the bytes of socket records.
 pub(crate) fn take(
@@ -267,12 +257,14 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use crate::image::inet::mapped;
     use crate::image::inet::to_wire;
     use crate::image::process::Image;
     use crate::image::sockopt::OptionValue;
     use pmig_wire::inet::InetSocket;
+    use pmig_wire::inet::MovedAddress;
     use std::net::IpAddr;
     use std::net::Ipv6Addr;
     use zerocopy::FromZeros;

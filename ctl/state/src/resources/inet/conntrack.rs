@@ -131,97 +131,98 @@ pub(crate) fn opposite(own: SocketAddr, peer: SocketAddr) -> io::Result<Tuple> {
     Ok(known.map_or((way.1, way.0), |(other, _)| other))
 }
 
-impl NatMapping {
-    /// Looks up the mapping of a connection in the calling thread's network namespace. Returns `None` unless the local
-    /// endpoint, and only that, is translated.
-    pub(crate) fn of(own: SocketAddr, peer: SocketAddr) -> io::Result<Option<Self>> {
-        let (own, peer) = (plain(own), plain(peer));
-        Ok(lookup((own, peer))?.and_then(|reply| Self::parse(own, peer, &reply)))
-    }
+/// Looks up the mapping of a connection in the calling thread's network namespace. Returns `None` unless the local
+/// endpoint, and only that, is translated.
+pub(crate) fn mapping_of(own: SocketAddr, peer: SocketAddr) -> io::Result<Option<NatMapping>> {
+    let (own, peer) = (plain(own), plain(peer));
+    Ok(lookup((own, peer))?.and_then(|reply| parse(own, peer, &reply)))
+}
 
-    fn parse(own: SocketAddr, peer: SocketAddr, reply: &[u8]) -> Option<Self> {
-        let ((other, outside), begun_inside) = other_tuple((own, peer), reply)?;
-        (outside != own && other == peer).then_some(Self {
-            own,
-            peer,
-            outside,
-            begun_inside,
-        })
-    }
+fn parse(own: SocketAddr, peer: SocketAddr, reply: &[u8]) -> Option<NatMapping> {
+    let ((other, outside), begun_inside) = other_tuple((own, peer), reply)?;
+    (outside != own && other == peer).then_some(NatMapping {
+        own,
+        peer,
+        outside,
+        begun_inside,
+    })
+}
 
-    /// Creates the conntrack entry in the calling thread's network namespace.
-    pub(crate) fn make(&self) -> io::Result<()> {
-        // A stale entry may remain from an earlier stay on this host.
-        self.forget();
-        let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL | libc::NLM_F_ACK;
-        exchange(&message(NEW, flags, &self.content())).map(drop)
-    }
+/// Creates the conntrack entry in the calling thread's network namespace.
+pub(crate) fn make(mapping: &NatMapping) -> io::Result<()> {
+    // A stale entry may remain from an earlier stay on this host.
+    forget(mapping);
+    let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL | libc::NLM_F_ACK;
+    exchange(&message(NEW, flags, &content(mapping))).map(drop)
+}
 
-    /// Deletes the conntrack entries for both directions from the calling thread's network namespace.
-    pub(crate) fn forget(&self) {
-        for way in [(self.own, self.peer), (self.peer, self.outside)] {
-            let old = [header(self.own.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
-            // The entry may not exist.
-            let _ = exchange(&message(DELETE, libc::NLM_F_ACK, &old));
-        }
+/// Deletes the conntrack entries for both directions from the calling thread's network namespace.
+pub(crate) fn forget(mapping: &NatMapping) {
+    for way in [(mapping.own, mapping.peer), (mapping.peer, mapping.outside)] {
+        let old = [header(mapping.own.ip()), encode_tuple(TUPLE_ORIG, way)].concat();
+        // The entry may not exist.
+        let _ = exchange(&message(DELETE, libc::NLM_F_ACK, &old));
     }
+}
 
-    fn content(&self) -> Vec<u8> {
-        /// `CTA_STATUS`: `IPS_SEEN_REPLY`, `IPS_ASSURED`, `IPS_CONFIRMED`
-        const STATUS: (u16, u32) = (3, 2 | 4 | 8);
-        /// `CTA_PROTOINFO`, and in it `CTA_PROTOINFO_TCP`
-        const STATE: (u16, u16) = (4, 1);
-        /// `TCP_CONNTRACK_ESTABLISHED`
-        const ESTABLISHED: u8 = 3;
-        /// `struct nf_ct_tcp_flags` with `IP_CT_TCP_FLAG_BE_LIBERAL`: conntrack has not seen the sequence numbers.
-        const LIBERAL: [u8; 2] = [8, 8];
-        /// `CTA_TIMEOUT` in seconds: the default for established connections (`tcp_timeouts`,
-        /// net/netfilter/nf_conntrack_proto_tcp.c).
-        const TIMEOUT: (u16, u32) = (7, 5 * 24 * 3600);
-        // The original tuple, and the reply tuple as it would be without NAT.
-        let (ways, (kind, to)) = match self.begun_inside {
-            // `CTA_NAT_SRC`
-            true => (
-                [(self.own, self.peer), (self.peer, self.own)],
-                (6, self.outside),
-            ),
-            // `CTA_NAT_DST`
-            false => (
-                [(self.peer, self.outside), (self.outside, self.peer)],
-                (13, self.own),
-            ),
-        };
-        // `CTA_NAT_V4_MINIP` and `CTA_NAT_V4_MAXIP`, or their IPv6 counterparts; `CTA_NAT_PROTO` with the minimum and
-        // maximum port.
-        let [least, most] = match to.ip() {
-            IpAddr::V4(_) => [1, 2],
-            IpAddr::V6(_) => [4, 5],
-        };
-        let port = to.port().to_be_bytes();
-        let ports = [attribute(1, &port), attribute(2, &port)].concat();
-        let translated = [
-            attribute(least, &bytes(to.ip())),
-            attribute(most, &bytes(to.ip())),
-            attribute(3, &ports),
-        ];
-        // `CTA_PROTOINFO_TCP_STATE`, `_FLAGS_ORIGINAL`, `_FLAGS_REPLY`
-        let state = [
-            attribute(1, &[ESTABLISHED]),
-            attribute(4, &LIBERAL),
-            attribute(5, &LIBERAL),
-        ];
-        let [first, back] = ways;
-        [
-            header(self.own.ip()),
-            encode_tuple(TUPLE_ORIG, first),
-            encode_tuple(TUPLE_REPLY, back),
-            attribute(kind, &translated.concat()),
-            attribute(STATUS.0, &STATUS.1.to_be_bytes()),
-            attribute(STATE.0, &attribute(STATE.1, &state.concat())),
-            attribute(TIMEOUT.0, &TIMEOUT.1.to_be_bytes()),
-        ]
-        .concat()
-    }
+fn content(mapping: &NatMapping) -> Vec<u8> {
+    /// `CTA_STATUS`: `IPS_SEEN_REPLY`, `IPS_ASSURED`, `IPS_CONFIRMED`
+    const STATUS: (u16, u32) = (3, 2 | 4 | 8);
+    /// `CTA_PROTOINFO`, and in it `CTA_PROTOINFO_TCP`
+    const STATE: (u16, u16) = (4, 1);
+    /// `TCP_CONNTRACK_ESTABLISHED`
+    const ESTABLISHED: u8 = 3;
+    /// `struct nf_ct_tcp_flags` with `IP_CT_TCP_FLAG_BE_LIBERAL`: conntrack has not seen the sequence numbers.
+    const LIBERAL: [u8; 2] = [8, 8];
+    /// `CTA_TIMEOUT` in seconds: the default for established connections (`tcp_timeouts`,
+    /// net/netfilter/nf_conntrack_proto_tcp.c).
+    const TIMEOUT: (u16, u32) = (7, 5 * 24 * 3600);
+    // The original tuple, and the reply tuple as it would be without NAT.
+    let (ways, (kind, to)) = match mapping.begun_inside {
+        // `CTA_NAT_SRC`
+        true => (
+            [(mapping.own, mapping.peer), (mapping.peer, mapping.own)],
+            (6, mapping.outside),
+        ),
+        // `CTA_NAT_DST`
+        false => (
+            [
+                (mapping.peer, mapping.outside),
+                (mapping.outside, mapping.peer),
+            ],
+            (13, mapping.own),
+        ),
+    };
+    // `CTA_NAT_V4_MINIP` and `CTA_NAT_V4_MAXIP`, or their IPv6 counterparts; `CTA_NAT_PROTO` with the minimum and
+    // maximum port.
+    let [least, most] = match to.ip() {
+        IpAddr::V4(_) => [1, 2],
+        IpAddr::V6(_) => [4, 5],
+    };
+    let port = to.port().to_be_bytes();
+    let ports = [attribute(1, &port), attribute(2, &port)].concat();
+    let translated = [
+        attribute(least, &bytes(to.ip())),
+        attribute(most, &bytes(to.ip())),
+        attribute(3, &ports),
+    ];
+    // `CTA_PROTOINFO_TCP_STATE`, `_FLAGS_ORIGINAL`, `_FLAGS_REPLY`
+    let state = [
+        attribute(1, &[ESTABLISHED]),
+        attribute(4, &LIBERAL),
+        attribute(5, &LIBERAL),
+    ];
+    let [first, back] = ways;
+    [
+        header(mapping.own.ip()),
+        encode_tuple(TUPLE_ORIG, first),
+        encode_tuple(TUPLE_REPLY, back),
+        attribute(kind, &translated.concat()),
+        attribute(STATUS.0, &STATUS.1.to_be_bytes()),
+        attribute(STATE.0, &attribute(STATE.1, &state.concat())),
+        attribute(TIMEOUT.0, &TIMEOUT.1.to_be_bytes()),
+    ]
+    .concat()
 }
 
 #[cfg(test)]
@@ -241,7 +242,7 @@ mod tests {
                 encode_tuple(TUPLE_ORIG, first),
                 encode_tuple(TUPLE_REPLY, back),
             ];
-            NatMapping::parse(own, peer, &parts.concat())
+            parse(own, peer, &parts.concat())
         };
         let expected = |begun_inside| {
             Some(NatMapping {

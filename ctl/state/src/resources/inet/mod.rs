@@ -23,4 +23,4 @@ pub(crate) mod codec;
 pub(crate) mod conntrack;
 pub(crate) mod resource;
 pub(crate) mod restore;
-pub(crate) mod undo;
+pub mod undo;

@@ -426,7 +426,7 @@ mod tests {
         let mut buffer = Buffer::default();
         encode(&tree, &mut buffer);
         let mut again = Tree::from(Image::empty(5));
-        for record in pmig_wire::record::Reader::new(buffer.bytes()) {
+        for record in pmig_wire::record::Reader::new(&buffer.0) {
             take(&mut again, &mut 0, &record.expect("records")).expect("rings");
         }
         assert_eq!(again.rings, tree.rings);
@@ -442,7 +442,7 @@ mod tests {
         tree.processes[0].descriptors.push(descriptor);
         let mut buffer = Buffer::default();
         objects(&tree, 0, &mut buffer);
-        let kinds: Vec<_> = pmig_wire::record::Reader::new(buffer.bytes())
+        let kinds: Vec<_> = pmig_wire::record::Reader::new(&buffer.0)
             .map(|record| record.expect("records"))
             .collect();
         let (data, _) = kinds[0].parse::<RingData>().expect("memory first");

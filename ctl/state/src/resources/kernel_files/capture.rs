@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures open pseudo-files (procfs, sysfs, cgroupfs): what each describes, and how far it has been read.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::files::UnreadText;
 use crate::image::kernel_files::is_namespace;

@@ -121,52 +121,15 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::image::process::Image;
-    use pmig_wire::file::FileKind;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::landlock_tree;
     use pmig_wire::landlock::LandlockDomain;
-    use pmig_wire::landlock::LandlockFile;
-    use pmig_wire::landlock::LandlockRule;
-    use pmig_wire::landlock::LandlockThread;
-    use zerocopy::FromZeros;
-
-    /// Builds a thread and a file in the inner of two nested domains, which has a rule for `/`.
-    pub(crate) fn tree() -> Tree {
-        let mut tree = Tree::from(Image::empty(5));
-        tree.files.push(crate::codec::tests::file(
-            3,
-            FileKind::Regular,
-            "/etc/passwd",
-        ));
-        let all = &mut tree.landlock;
-        for id in 1..=2 {
-            let mut one = LandlockDomain::new_zeroed();
-            (one.id, one.parent) = (id.into(), (id - 1).into());
-            one.handled.fs.set(1);
-            all.domains.push(one);
-        }
-        let mut one = LandlockRule::new_zeroed();
-        (one.domain, one.flags, one.mode) = (2.into(), rule::LOCATED.into(), libc::S_IFDIR.into());
-        (one.access, one.handle_length) = (1.into(), 2.into());
-        all.rules.push(RuleImage {
-            rule: one,
-            handle: vec![7, 8],
-            path: b"/".to_vec(),
-        });
-        let mut one = LandlockThread::new_zeroed();
-        (one.tid, one.subject.domain) = (5.into(), 2.into());
-        all.threads.push(one);
-        let mut one = LandlockFile::new_zeroed();
-        (one.file, one.subject.domain) = (3.into(), 2.into());
-        (one.flags, one.truncate_layer) = (file::NO_TRUNCATE.into(), 1);
-        all.files.push(one);
-        tree
-    }
 
     #[test]
     fn domains_are_read_as_they_were_written() {
-        let tree = tree();
+        let tree = landlock_tree();
         assert_eq!(Tree::from_records(&tree.to_records()).as_ref(), Ok(&tree));
     }
 
@@ -195,7 +158,7 @@ pub(crate) mod tests {
             |all| all.files[0].file.set(4),
         ];
         for (index, change) in changes.into_iter().enumerate() {
-            let mut tree = tree();
+            let mut tree = landlock_tree();
             change(&mut tree.landlock);
             assert!(validate(&tree).is_err(), "{index}");
         }

@@ -5,8 +5,8 @@
 use crate::compat::kernel_features;
 use crate::engine::fdstore::FdStore;
 use crate::engine::task::Task;
-use crate::files::credentials;
 use crate::files::plan::Plan;
+use crate::image::credentials;
 use crate::image::landlock::Landlock;
 use crate::image::landlock::RuleImage;
 use crate::image::tree::Tree;
@@ -298,15 +298,15 @@ fn number(file: Option<&OwnedFd>) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use crate::fixtures;
+    use crate::fixtures::landlock_tree;
+    use crate::host_check;
     use crate::image::capture_mode::CaptureMode;
     use crate::image::tree::Tree;
-    use crate::resources::landlock::codec::tests::tree;
-    use crate::restorer;
-    use crate::restorer::testing;
     use std::os::unix::ffi::OsStrExt;
 
     fn found(tree: &Tree, code: &str) -> Vec<String> {
-        let all = restorer::check(tree, CaptureMode::Running, 0).into_iter();
+        let all = host_check::check(tree, CaptureMode::Running, 0).into_iter();
         all.filter(|one| one.code == code)
             .map(|one| one.object)
             .collect()
@@ -314,21 +314,21 @@ mod tests {
 
     #[test]
     fn rights_that_this_kernel_lacks_are_refused() {
-        let mut tree = tree();
+        let mut tree = landlock_tree();
         tree.landlock.domains[0].handled.fs.set(1 << 63);
         assert_eq!(found(&tree, "landlock-missing").len(), 1);
     }
 
     #[test]
     fn a_symbolic_link_does_not_widen_a_rule() {
-        let directory = testing::directory();
+        let directory = fixtures::directory();
         let link = directory.path().join("link");
         std::os::unix::fs::symlink("/", &link).expect("a link");
         for (path, code) in [
             (link.join("etc"), "file-missing"),
             (link, "file-kind-differs"),
         ] {
-            let mut tree = tree();
+            let mut tree = landlock_tree();
             tree.landlock.rules[0].path = path.as_os_str().as_bytes().to_vec();
             let object = format!("{} (a Landlock rule)", path.display());
             assert!(found(&tree, code).contains(&object), "{object}");

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures file locks from `/proc/PID/fdinfo` (`lock_get_status()`, fs/locks.c).
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use pmig_sys::procfs;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the cgroup v1 memberships of threads, and the nice values of autogroups.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::membership::CgroupMember;
 use crate::image::membership::CgroupPath;
 use crate::image::tree::Tree;

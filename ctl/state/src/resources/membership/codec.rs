@@ -87,6 +87,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::process::Image;
 
     fn with_cgroup(text: &[u8]) -> Tree {

@@ -66,7 +66,8 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use crate::image::process::Image;
     use pmig_wire::file::FileKind;
     use pmig_wire::mempolicy::MemoryPolicy;

@@ -2,9 +2,9 @@
 //! Captures guard regions (`MADV_GUARD_INSTALL`).
 
 use crate::compat::kernel_features;
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::process::Image;
 use crate::page_scan;
 use pmig_sys::pagemap;

@@ -87,9 +87,6 @@ const WRITABLE_BY_HABIT: [&str; 6] = [
     "/usr/share/zoneinfo",
 ];
 
-/// By mount point.
-type Digests = BTreeMap<Vec<u8>, BindDigest>;
-
 fn is_in(path: &[u8], directories: &[&str]) -> bool {
     directories
         .iter()
@@ -315,7 +312,7 @@ pub fn for_restore(
     has_run_on: bool,
     insists: bool,
 ) -> Vec<Found> {
-    let mut digests = std::mem::take(tree.parts.get_mut::<Digests>());
+    let mut digests = std::mem::take(&mut tree.bind_digests);
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
     let is_data = |mount: &&MountPoint| is_writable(mount) && !is_system(mount, false);
@@ -342,7 +339,7 @@ pub fn for_restore(
         })
         .filter_map(judge)
         .collect();
-    *tree.parts.get_mut() = digests;
+    tree.bind_digests = digests;
     risks
 }
 
@@ -359,7 +356,7 @@ pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
 }
 
 fn add_digests(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
-    let (mut digests, mut found) = (Digests::new(), Vec::new());
+    let (mut digests, mut found) = (BTreeMap::new(), Vec::new());
     for mount in of_user(tree) {
         let mut left = data::workload(tree)
             .into_iter()
@@ -372,7 +369,7 @@ fn add_digests(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }
     }
-    *tree.parts.get_mut() = digests;
+    tree.bind_digests = digests;
     found
 }
 
@@ -383,7 +380,7 @@ fn verify(
     differs: impl Fn(&MountPoint, &BindDigest) -> io::Result<bool>,
 ) -> Vec<Found> {
     let judge = |mount: &MountPoint| {
-        let expected = survey.parts.get::<Digests>()?.get(&mount.path)?;
+        let expected = survey.bind_digests.get(&mount.path)?;
         match survey.confined(|| differs(mount, expected)) {
             Ok(differs) => differs.then(|| refusal(mount, reason)),
             Err(error) => Some(refusal(mount, format!("cannot compare it: {error}"))),
@@ -424,14 +421,12 @@ pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageEr
     if !tree.mounts.iter().any(|mount| mount.path == point) {
         return invalid(record.kind, 0, "it follows no such mount");
     }
-    tree.parts
-        .get_mut::<Digests>()
-        .insert(point.to_vec(), *digest);
+    tree.bind_digests.insert(point.to_vec(), *digest);
     Ok(())
 }
 
 pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
-    for (point, digest) in tree.parts.get::<Digests>().into_iter().flatten() {
+    for (point, digest) in &tree.bind_digests {
         out.record(digest, point);
     }
 }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the contents of private mounts, whose files migrate with the tree.
 
-use crate::error::CaptureError;
 use crate::files::manifest::PROTECTED;
 use crate::files::manifest::SPECIAL;
 use crate::files::stale_copies::capture::follower;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::mounts::is_harmless_device;
 use crate::image::mounts::MountPoint;

@@ -89,7 +89,7 @@ pub(super) fn map_ids(tree: &Tree, flags: u32, mount: OwnedFd) -> io::Result<Own
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::testing;
+    use crate::fixtures;
     use pmig_host::workload::Workload;
     use std::ffi::CString;
     use std::os::unix::fs::chown;
@@ -99,11 +99,14 @@ mod tests {
     fn the_files_of_nobody_belong_to_the_dynamic_user() -> io::Result<()> {
         let state = tempfile::tempdir_in("/dev/shm")?;
         chown(state.path(), Some(NOBODY), Some(NOBODY))?;
-        let mut tree = testing::image(5);
-        let own = tree.threads[0].credentials.as_mut().expect("credentials");
+        let mut tree = fixtures::image(5);
+        let own = tree.processes[0].threads[0]
+            .credentials
+            .as_mut()
+            .expect("credentials");
         own.credentials.fsuid.set(61200);
         own.credentials.fsgid.set(61201);
-        data::set_workload(&mut tree, Some(Workload::default()));
+        tree.workload = Some(Workload::default());
         let path = CString::new(state.path().as_os_str().as_encoded_bytes())?;
         let mount = map_ids(&tree, ID_MAPPED, pmig_sys::mount::copy(&path, false)?)?;
         let seen = File::from(mount).metadata()?;

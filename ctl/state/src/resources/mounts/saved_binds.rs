@@ -90,6 +90,7 @@ pub(super) fn require_empty(mount: &MountPoint, points: &HashSet<Vec<u8>>) -> io
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
 
     #[test]
     fn the_records_of_0_10_0_open() {

@@ -2,8 +2,8 @@
 //! The extended attributes, ACLs among them, of the directories and FIFOs in mounts whose contents migrate.
 
 use crate::engine::prelude::*;
-use crate::error;
 use crate::files::xattrs::belongs_to_file;
+use crate::image::error;
 use crate::image::limits::MAX_FILES;
 use crate::image::mounts::Node;
 use crate::image::mounts::Xattr;
@@ -25,10 +25,6 @@ use std::ffi::CStr;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsRawFd;
-
-fn all(tree: &Tree) -> &[Xattr] {
-    tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
-}
 
 /// Returns the paths of the directories and FIFOs, and `with_others` of all nodes. Those have only an SELinux context here.
 fn paths(tree: &Tree, with_others: bool) -> BTreeSet<&[u8]> {
@@ -78,14 +74,14 @@ pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
         );
         read.unless_gone().map_err(error::io(what))?;
     }
-    *tree.parts.get_mut() = found;
+    tree.mount_xattrs = found;
     Ok(())
 }
 
 /// Removes those of the node at `path` that the source lacks. A directory of an image starts with the image's.
 fn remove_others(tree: &Tree, path: &[u8]) -> io::Result<()> {
     let is_kept = |name: &[u8]| {
-        all(tree)
+        tree.mount_xattrs
             .iter()
             .any(|kept| kept.path == path && kept.name.to_bytes() == name)
     };
@@ -110,7 +106,7 @@ pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
             remove_others(tree, path).map_err(VesselError::agent(what))?;
         }
     }
-    for Xattr { path, name, value } in all(tree) {
+    for Xattr { path, name, value } in &tree.mount_xattrs {
         let what = format!(
             "set {} of {}",
             name.to_string_lossy(),
@@ -124,7 +120,7 @@ pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
 
 /// Returns whether the owner of a node could not set one of them.
 pub(super) fn is_any_privileged(tree: &Tree) -> bool {
-    let mut names = all(tree).iter().map(|xattr| xattr.name.to_bytes());
+    let mut names = tree.mount_xattrs.iter().map(|xattr| xattr.name.to_bytes());
     names.any(|name| !name.starts_with(b"user.") && !name.starts_with(b"system.posix_acl_"))
 }
 
@@ -142,15 +138,15 @@ pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageEr
     let Some(xattr) = split() else {
         return invalid(record.kind, 0, "invalid path or name");
     };
-    if all(tree).len() >= MAX_FILES {
+    if tree.mount_xattrs.len() >= MAX_FILES {
         return Err(ImageError::TooMany(record.kind));
     }
-    tree.parts.get_mut::<Vec<Xattr>>().push(xattr);
+    tree.mount_xattrs.push(xattr);
     Ok(())
 }
 
 pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
-    for Xattr { path, name, value } in all(tree) {
+    for Xattr { path, name, value } in &tree.mount_xattrs {
         let lengths = NodeXattr {
             path: (path.len() as u32).into(),
             name: (name.count_bytes() as u32).into(),
@@ -163,7 +159,8 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let paths =
         [false, true].map(|with_others| std::cell::LazyCell::new(move || paths(tree, with_others)));
     let paths_for = |xattr: &Xattr| &paths[usize::from(*xattr.name == *selinux::XATTR)];
-    match all(tree)
+    match tree
+        .mount_xattrs
         .iter()
         .position(|xattr| !paths_for(xattr).contains(&xattr.path[..]))
     {
@@ -189,7 +186,7 @@ mod tests {
         for name in [c"user.kept", c"user.removed"] {
             xattr::change(&node, name, Some((&b"1"[..], 0)))?;
         }
-        tree.parts.get_mut::<Vec<Xattr>>().push(Xattr {
+        tree.mount_xattrs.push(Xattr {
             path: path.to_vec(),
             name: c"user.kept".into(),
             value: b"1".to_vec(),

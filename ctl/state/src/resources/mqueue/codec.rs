@@ -37,27 +37,6 @@ const NOBODY: u32 = u32::MAX;
 /// The highest signal number (`_NSIG`).
 const LAST_SIGNAL: u32 = 64;
 
-impl Tree {
-    /// Returns the open files that refer to `queue`.
-    pub(crate) fn files_of_queue<'a>(
-        &'a self,
-        queue: &PosixQueue,
-    ) -> impl Iterator<Item = &'a OpenFile> + use<'a> {
-        let object = self.file(queue.id()).map(OpenFile::object);
-        let is_it = move |of: &&OpenFile| Some(of.object()) == object;
-        self.files.iter().filter(is_it)
-    }
-
-    /// Returns an fd of `queue` in the process at index `place`.
-    pub(crate) fn descriptor_of_queue(&self, queue: &PosixQueue, place: usize) -> Option<u32> {
-        let files: HashSet<u32> = self.files_of_queue(queue).map(OpenFile::id).collect();
-        let image = self.processes.get(self.descriptors_of(place))?;
-        let mut all = image.descriptors.iter();
-        let one = all.find(|one| files.contains(&one.file.get()))?;
-        Some(one.fd.get())
-    }
-}
-
 fn parse<'a, T: Payload>(record: &Record<'a>) -> Result<(&'a T, &'a [u8]), ImageError> {
     record.parse().map_err(ImageError::Decode)
 }
@@ -221,7 +200,7 @@ pub(crate) fn complete(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::fixtures::file;
     use crate::image::process::Image;
     use pmig_wire::file::Descriptor;
     use zerocopy::FromZeros;
@@ -272,7 +251,7 @@ mod tests {
         let mut bytes = Buffer::default();
         encode(&tree.mqueues, &mut bytes);
         let mut queues = Vec::new();
-        for record in pmig_wire::record::Reader::new(bytes.bytes()) {
+        for record in pmig_wire::record::Reader::new(&bytes.0) {
             take(&mut queues, &mut 0, &record.expect("a record")).expect("a good record");
         }
         assert_eq!(queues, tree.mqueues);

@@ -208,7 +208,7 @@ pub(crate) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vessels::cleanup_list::tests::assert_released;
+    use crate::golden::assert_released;
 
     #[test]
     fn the_released_cleanup_list_is_read() {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resets the connections to name services.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::tree::Tree;
 use nix::errno::Errno;
 use nix::sys::socket::getpeername;

@@ -3,7 +3,7 @@
 //! PID namespace when a PID is taken, and a time namespace when clocks differ.
 
 use crate::engine::cause;
-use crate::engine::cause::Cause;
+use crate::image::cause::Cause;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::UtsImage;
 use crate::image::namespaces::IPC_SYSCTLS;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The user namespace of the tree. That of a system container or a rootless one is created by its engine, and owns its other namespaces.
 
-use crate::engine::cause::Cause;
+use crate::image::cause::Cause;
 use crate::image::namespaces::UserNamespaceImage;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::capture::is_of_host;

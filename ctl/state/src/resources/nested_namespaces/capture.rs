@@ -3,9 +3,9 @@
 //! systemd in a container. Their mounts and file paths are recorded relative to the root process's mount namespace.
 
 use crate::engine::cause;
-use crate::engine::cause::Cause;
 use crate::files::held;
 use crate::files::host_path::host_path;
+use crate::image::cause::Cause;
 use crate::image::file::OpenFile;
 use crate::image::mounts::MountPoint;
 use crate::image::nested_namespaces::numbers;

@@ -2,10 +2,8 @@
 //! Decodes, encodes and validates the records of mount and UTS namespaces that differ from those of the root process.
 
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
 use crate::image::nested_namespaces::numbers;
 use crate::image::nested_namespaces::SubNamespaceImage;
-use crate::image::process::Image;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
@@ -18,24 +16,6 @@ use pmig_wire::record::Record;
 
 /// Maximum number of spaces.
 const MAX_SUB_NAMESPACES: usize = 1 << 10;
-
-impl Tree {
-    /// Returns the index of a process's space; `None` if it has the namespaces of the root process.
-    pub(crate) fn space_of(&self, image: &Image) -> Option<usize> {
-        let own = numbers(image);
-        self.spaces.iter().position(|space| space.numbers == own)
-    }
-
-    /// Returns the path of an open file in the mount namespace of a process.
-    pub(crate) fn path_for<'a>(&'a self, image: &Image, of: &'a OpenFile) -> &'a [u8] {
-        let space = self
-            .space_of(image)
-            .and_then(|place| self.spaces.get(place));
-        let mut paths = space.iter().flat_map(|space| &space.paths);
-        let own = paths.find(|(id, _)| *id == of.id());
-        own.map_or(&of.path, |(_, path)| path)
-    }
-}
 
 /// Decodes a `Space` or `SpacePath` record.
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
@@ -97,23 +77,14 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     Ok(())
 }
 
-impl SubNamespaceImage {
-    /// Returns the mounts as a tree of their own, whose "host" is the mount namespace of the root process.
-    pub(crate) fn as_tree(&self) -> Tree {
-        Tree {
-            mounts: self.mounts.clone(),
-            nodes: self.nodes.clone(),
-            ..Tree::default()
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use crate::image::mounts::MountPoint;
     use crate::image::namespaces::UtsImage;
+    use crate::image::process::Image;
     use pmig_wire::file::FileKind;
     use pmig_wire::mount::MountSource;
 

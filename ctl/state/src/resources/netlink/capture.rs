@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures netlink sockets.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::netlink::NetlinkSocketImage;
 use crate::image::process::Image;
 use crate::image::sockopt::OptionValue;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the tree's own network namespace.
 
-use crate::engine::cause::Cause;
+use crate::image::cause::Cause;
 use crate::image::namespaces::device_sysctls;
 use crate::image::namespaces::is_sparse_sysctl;
 use crate::image::namespaces::NamespaceImage;

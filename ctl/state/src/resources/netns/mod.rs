@@ -14,4 +14,4 @@ pub mod devices;
 pub mod nftables;
 pub mod prepare;
 pub(crate) mod resource;
-mod undo;
+pub mod undo;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures pidfds from `/proc/PID/fdinfo` (`pidfd_show_fdinfo()`, fs/pidfs.c) and `PIDFD_GET_INFO`.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use pmig_sys::process;

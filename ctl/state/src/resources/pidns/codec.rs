@@ -7,53 +7,12 @@ use crate::image::limits::MAX_THREADS;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use pmig_wire::process::InnerNumber;
 use pmig_wire::process::InnerNumbers;
 use pmig_wire::process::MAX_INNER_NUMBERS;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
-use std::collections::HashMap;
 use zerocopy::IntoBytes;
-
-impl Tree {
-    /// Returns the PIDs of `number` in the nested PID namespaces, outermost first.
-    pub(crate) fn inner_numbers(&self, number: u32) -> &[InnerNumber] {
-        self.inner_numbers.get(&number).map_or(&[], Vec::as_slice)
-    }
-
-    /// Translates `number` into the PID namespace of a task whose nested PIDs are `viewer`. Returns `None` if it is not
-    /// visible there.
-    pub(crate) fn number_for(&self, viewer: &[InnerNumber], number: u32) -> Option<u32> {
-        let Some(own) = viewer.last().filter(|_| number != 0) else {
-            return Some(number);
-        };
-        let mut all = self.inner_numbers(number).iter();
-        let seen = all.find(|one| one.namespace == own.namespace);
-        seen.map(|one| one.number.get())
-    }
-
-    /// Returns the PID of the init of a nested PID namespace.
-    pub(crate) fn init_of(&self, namespace: u32) -> Option<u32> {
-        self.inits().get(&namespace).copied()
-    }
-
-    /// Returns the PID of the init of each nested PID namespace, by namespace.
-    pub(crate) fn inits(&self) -> HashMap<u32, u32> {
-        let all = self.inner_numbers.iter();
-        let inmost = all.filter_map(|(number, inner)| Some((*number, inner.last()?)));
-        let inits = inmost.filter(|(_, one)| one.number.get() == 1);
-        inits
-            .map(|(number, one)| (one.namespace.get(), number))
-            .collect()
-    }
-
-    /// Returns whether process `pid` is the init of its PID namespace.
-    pub(crate) fn is_init(&self, pid: u32) -> bool {
-        let inmost = self.inner_numbers(pid).last();
-        inmost.map_or(pid, |one| one.number.get()) == 1
-    }
-}
 
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
@@ -96,7 +55,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::process::Image;
+    use pmig_wire::process::InnerNumber;
 
     fn inner(all: &[(u32, u32)]) -> Vec<InnerNumber> {
         let one = |(namespace, number): &(u32, u32)| InnerNumber {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the data queued in pipes and FIFOs, without consuming it.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::pipe::FifoBytes;
 use crate::image::pipe::PipeBytes;
 use crate::image::tree::Tree;

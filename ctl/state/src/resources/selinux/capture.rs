@@ -7,8 +7,7 @@ use crate::image::file::OpenFile;
 use crate::image::file_rules::runtime_files;
 use crate::image::file_rules::RuntimeKind;
 use crate::image::tree::Tree;
-use crate::resources::selinux::image;
-use crate::resources::selinux::image::Contexts;
+use crate::resources::selinux::contexts;
 use pmig_host::view::on_host;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
@@ -16,6 +15,7 @@ use pmig_sys::procfs;
 use pmig_sys::selinux;
 use pmig_wire::process::facts;
 use pmig_wire::selinux::subject;
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
@@ -68,10 +68,9 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
     if !selinux::is_enabled() {
         return Ok(());
     }
-    let mut all = Contexts::default();
+    let mut all = BTreeMap::new();
     let mut add = |subject, id, context: Option<String>| {
-        all.0
-            .extend(context.map(|context| ((subject, id), context)))
+        all.extend(context.map(|context| ((subject, id), context)))
     };
     let may_hide_landlock = may_hide_landlock();
     let (mut exited, mut last) = (Vec::new(), None);
@@ -100,7 +99,11 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
         add(subject::THREAD, tid, last.clone());
     }
     let uses = tree.uses();
-    for of in tree.files.iter().filter(|of| image::is_labelled(tree, of)) {
+    for of in tree
+        .files
+        .iter()
+        .filter(|of| contexts::is_labelled(tree, of))
+    {
         let Some(holder) = uses.descriptors(of.id()).first() else {
             continue;
         };
@@ -119,6 +122,6 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
             add(subject::RUNTIME_FILE, index, context.flatten());
         }
     }
-    *tree.parts.get_mut() = all;
+    tree.selinux = all;
     Ok(())
 }

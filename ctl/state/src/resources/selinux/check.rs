@@ -3,8 +3,8 @@
 
 use crate::image::data;
 use crate::image::tree::Tree;
-use crate::resources::selinux::image;
-use crate::resources::selinux::image::type_of;
+use crate::resources::selinux::contexts;
+use crate::resources::selinux::contexts::type_of;
 use pmig_core::obstacle::destination::SELINUX_DIFFERS;
 use pmig_core::obstacle::source::SELINUX_CONFINED;
 use pmig_host::found::Found;
@@ -23,7 +23,7 @@ const UNCONFINED: &str = "unconfined_u:unconfined_r:unconfined_t:";
 
 /// Refuses what no policy has been written for.
 pub(super) fn on_source(tree: &Tree, found: &mut Vec<Found>) {
-    let mut contexts = image::of(tree, subject::THREAD).map(|(_, context)| context);
+    let mut contexts = contexts::of(tree, subject::THREAD).map(|(_, context)| context);
     let has_home = tree.homefs.image.is_some() || tree.ties.of_job().is_some();
     let refused = match &tree.container {
         Some(_) => contexts.next().map(|_| "a container".to_owned()),
@@ -36,7 +36,7 @@ pub(super) fn on_source(tree: &Tree, found: &mut Vec<Found>) {
 }
 
 pub(super) fn on_destination(tree: &Tree, report: &mut Report) {
-    let contexts = image::distinct(tree);
+    let contexts = contexts::distinct(tree);
     let cause = match (contexts.is_empty(), selinux::is_enabled()) {
         // At its next start it would be confined, and could not use its unlabelled data.
         (true, true) if data::workload(tree).is_some() => Some("the source has no SELinux".into()),
@@ -96,7 +96,7 @@ fn has_login_context(tree: &Tree, seusers: &str, name: &str) -> bool {
     // Without a context, a thread would keep the agent's.
     let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
     threads.all(|thread| {
-        let context = image::get(tree, subject::THREAD, thread.tid());
+        let context = contexts::get(tree, subject::THREAD, thread.tid());
         context
             .and_then(|context| context.strip_prefix(UNCONFINED))
             .is_some_and(|own| own == range || own == "s0")
@@ -111,13 +111,13 @@ pub(super) fn is_within_login(tree: &Tree, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::process::Image;
     use crate::image::ties::TiesImage;
-    use crate::resources::selinux::image::Contexts;
 
     fn tree(context: &str) -> Tree {
         let mut tree = Tree::from(Image::empty(5));
-        *tree.parts.get_mut() = Contexts([((subject::THREAD, 5), context.to_owned())].into());
+        tree.selinux = [((subject::THREAD, 5), context.to_owned())].into();
         Tree::from_records(&tree.to_records()).expect("a tree")
     }
 

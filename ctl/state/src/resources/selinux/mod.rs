@@ -6,6 +6,6 @@
 
 mod capture;
 mod check;
-mod image;
+mod contexts;
 pub(crate) mod resource;
 mod restore;

@@ -2,14 +2,13 @@
 //! The [`Resource`] implementation for SELinux contexts.
 
 use crate::engine::prelude::*;
-use crate::error;
+use crate::image::error;
 use crate::image::records::charge;
 use crate::image::records::parse;
 use crate::image::references::invalid;
 use crate::resources::selinux::capture;
 use crate::resources::selinux::check;
-use crate::resources::selinux::image;
-use crate::resources::selinux::image::Contexts;
+use crate::resources::selinux::contexts;
 use crate::resources::selinux::restore;
 use pmig_wire::selinux::subject;
 use pmig_wire::selinux::SelinuxContext;
@@ -61,17 +60,12 @@ fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Resu
         return invalid(record.kind, key.1.into(), "invalid subject or context");
     }
     let context = String::from_utf8_lossy(context).into_owned();
-    tree.parts.get_mut::<Contexts>().0.insert(key, context);
+    tree.selinux.insert(key, context);
     Ok(())
 }
 
 fn encode(tree: &Tree, out: &mut Buffer) {
-    for ((subject, id), context) in tree
-        .parts
-        .get::<Contexts>()
-        .into_iter()
-        .flat_map(|all| &all.0)
-    {
+    for ((subject, id), context) in &tree.selinux {
         let (subject, id) = ((*subject).into(), (*id).into());
         out.record(&SelinuxContext { subject, id }, context.as_bytes());
     }
@@ -80,9 +74,9 @@ fn encode(tree: &Tree, out: &mut Buffer) {
 /// A thread without a context would keep the agent's.
 fn require_complete(tree: &Tree) -> Result<(), ImageError> {
     let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
-    let is_labelled = image::of(tree, subject::THREAD).next().is_some();
+    let is_labelled = contexts::of(tree, subject::THREAD).next().is_some();
     match threads
-        .find(|thread| is_labelled && image::get(tree, subject::THREAD, thread.tid()).is_none())
+        .find(|thread| is_labelled && contexts::get(tree, subject::THREAD, thread.tid()).is_none())
     {
         Some(thread) => invalid(
             Kind::SelinuxContext,

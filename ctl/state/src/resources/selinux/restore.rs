@@ -5,7 +5,7 @@ use crate::engine::prelude::*;
 use crate::engine::stage::ModuleRecords;
 use crate::image::file_rules::runtime_files;
 use crate::resources::selinux::capture::link;
-use crate::resources::selinux::image;
+use crate::resources::selinux::contexts;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_sys::net;
@@ -62,12 +62,14 @@ fn relabel(
     let is_bound = tree
         .unix_socket(id)
         .is_some_and(|end| tree.is_reachable(end));
-    if let Some(context) = image::get(tree, subject::SOCKET_FILE, id).filter(|_| is_bound) {
+    if let Some(context) = contexts::get(tree, subject::SOCKET_FILE, id).filter(|_| is_bound) {
         selinux::set_file(&link(&net::unix_file(file.as_fd())?)?, context)?;
     }
     match tree.file(id).map(|of| of.kind()) {
         // `setxattr` would change its class to `sock_file`.
-        Some(FileKind::Socket) => sockets.add(file, context, image::get(tree, subject::PEER, id)),
+        Some(FileKind::Socket) => {
+            sockets.add(file, context, contexts::get(tree, subject::PEER, id))
+        }
         _ => selinux::set_file(&link(&file)?, context),
     }
 }
@@ -83,16 +85,19 @@ fn relabel_path(path: &[u8], context: &str) -> io::Result<()> {
 
 pub(super) fn files(tree: &Tree, restore: &mut Restore<'_>) -> Result<(), VesselError> {
     let mut sockets = Sockets::default();
-    for (id, context) in image::of(tree, subject::INODE) {
+    for (id, context) in contexts::of(tree, subject::INODE) {
         // A relayed file is no longer the pipe or socket that it was, and at home it is the deputy's.
-        if tree.file(id).is_some_and(|of| image::is_labelled(tree, of)) {
+        if tree
+            .file(id)
+            .is_some_and(|of| contexts::is_labelled(tree, of))
+        {
             process::pidfd_getfd(restore.helper.pidfd(), restore.store.fd_of(id)?)
                 .and_then(|file| relabel(tree, (id, context), file, &mut sockets))
                 .map_err(VesselError::agent(format!("label file #{id} as {context}")))?;
         }
     }
     *restore.store.states.get_mut() = sockets;
-    for (index, context) in image::of(tree, subject::RUNTIME_FILE) {
+    for (index, context) in contexts::of(tree, subject::RUNTIME_FILE) {
         let Some(file) = runtime_files(tree).get(index as usize) else {
             return Err(VesselError::Incomplete(Kind::SelinuxContext));
         };
@@ -110,7 +115,7 @@ pub(super) fn records(tree: &Tree, process: &ModuleRecords<'_>, out: &mut Buffer
         .into_iter()
         .flat_map(|image| &image.threads);
     for thread in threads.filter(|thread| thread.ended.is_none()) {
-        if let Some(context) = image::get(tree, subject::THREAD, thread.tid()) {
+        if let Some(context) = contexts::get(tree, subject::THREAD, thread.tid()) {
             let (subject, id) = (subject::THREAD.into(), thread.tid().into());
             out.record(&SelinuxContext { subject, id }, context.as_bytes());
         }

@@ -2,13 +2,13 @@
 //! The [`Resource`] implementation for the witnesses of network file systems.
 
 use crate::engine::prelude::*;
-use crate::error;
+use crate::image::error;
 use crate::image::records::charge;
 use crate::image::records::parse;
 use crate::image::references::invalid;
+use crate::image::shares::Share;
 use crate::resources::shares::touch::Verdict;
 use crate::resources::shares::witnesses;
-use crate::resources::shares::witnesses::Share;
 use pmig_core::obstacle::destination::SHARE_ASSUMED;
 use pmig_core::obstacle::destination::SHARE_DIFFERS;
 use pmig_core::obstacle::destination::SHARE_UNPROVEN;
@@ -45,12 +45,15 @@ impl Resource for SharesResource {
                 }
             }),
             CheckPaths(|tree, check| {
-                let own = witnesses::all(tree).iter();
+                let own = tree.shares.iter();
                 for share in
                     own.filter(|share| share.is_written && !tree.homefs.serves(&share.point))
                 {
                     let point = path_of(&share.point).display().to_string();
-                    match check.report.checked(&point, share.verdict(tree)) {
+                    match check
+                        .report
+                        .checked(&point, witnesses::verdict(share, tree))
+                    {
                         Some(Verdict::Assumed) => check.report.add(&SHARE_ASSUMED, point),
                         Some(Verdict::Unproven) => check.report.add(&SHARE_UNPROVEN, point),
                         Some(Verdict::Differs) => check.report.add(&SHARE_DIFFERS, point),
@@ -71,14 +74,14 @@ fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Resu
         paths.all(|path| (path == b"/" || is_plain(path)) && is_below(path, &share.point))
     };
     match serde_json::from_slice(json).ok().filter(is_valid) {
-        Some(share) => tree.parts.get_mut::<Vec<Share>>().push(share),
+        Some(share) => tree.shares.push(share),
         None => return invalid(record.kind, header.index.get().into(), "it is malformed"),
     }
     Ok(())
 }
 
 fn encode(tree: &Tree, out: &mut Buffer) {
-    for (index, share) in (0u32..).zip(witnesses::all(tree)) {
+    for (index, share) in (0u32..).zip(&tree.shares) {
         let json = serde_json::to_vec(share).unwrap_or_default();
         out.record(
             &MountWitnesses {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives a path timestamps that no clone of its file system has, and recognizes them on another host.
 
+use crate::image::shares::Timestamp;
+use crate::image::shares::Touch;
 use nix::errno::Errno;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::utimensat;
@@ -9,8 +11,6 @@ use nix::sys::time::TimeSpec;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
-use serde::Deserialize;
-use serde::Serialize;
 use std::ffi::CString;
 use std::hash::BuildHasher;
 use std::hash::RandomState;
@@ -28,8 +28,6 @@ const LEAD: Duration = Duration::from_secs(120);
 /// a granularity of 100.
 static NONCE: LazyLock<u64> =
     LazyLock::new(|| 100 * (1 + RandomState::new().hash_one(()) % 9_999_999));
-
-pub(super) type Timestamp = (i64, u32);
 
 /// What the destination makes of a share.
 #[derive(Debug, PartialEq, Eq)]
@@ -67,93 +65,82 @@ fn atime_of(status: &Status) -> Timestamp {
     (status.atime_seconds, status.atime_nanoseconds)
 }
 
-/// The timestamps of a path just after the source has set them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Touch {
-    pub(super) path: Vec<u8>,
-    pub(super) ctime: Timestamp,
-    /// It outlasts writes. `None` if the file system did not take it.
-    pub(super) atime: Option<Timestamp>,
-}
-
-impl Touch {
-    /// Touches one of `paths` that has the type `format`. It prefers one that the caller owns, since write permission alone
-    /// requires setting the mtime too.
-    pub(super) fn one_of(paths: &[&[u8]], format: u32) -> io::Result<Option<Self>> {
-        for as_owner in [true, false] {
-            for path in paths.iter().filter(|path| path.len() <= MAX_PATH) {
-                let before = status(path)?.filter(|own| own.mode & libc::S_IFMT == format);
-                let touch = before.map(|before| Self::of(path, &before, as_owner));
-                if let Some(touch) = touch.transpose()?.flatten() {
-                    return Ok(Some(touch));
-                }
+/// Touches one of `paths` that has the type `format`. It prefers one that the caller owns, since write permission alone
+/// requires setting the mtime too.
+pub(super) fn one_of(paths: &[&[u8]], format: u32) -> io::Result<Option<Touch>> {
+    for as_owner in [true, false] {
+        for path in paths.iter().filter(|path| path.len() <= MAX_PATH) {
+            let before = status(path)?.filter(|own| own.mode & libc::S_IFMT == format);
+            let touch = before.map(|before| set_times(path, &before, as_owner));
+            if let Some(touch) = touch.transpose()?.flatten() {
+                return Ok(Some(touch));
             }
         }
-        Ok(None)
     }
+    Ok(None)
+}
 
-    fn of(path: &[u8], before: &Status, as_owner: bool) -> io::Result<Option<Self>> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
-        let ahead = Duration::from_secs(now.as_secs()) + LEAD + Duration::from_nanos(*NONCE);
-        let ahead = TimeSpec::from(ahead);
-        let (atime, mtime) = match as_owner {
-            true => (ahead, TimeSpec::UTIME_OMIT),
-            false => (TimeSpec::UTIME_NOW, TimeSpec::UTIME_NOW),
-        };
-        let flags = UtimensatFlags::NoFollowSymlink;
-        match utimensat(AT_FDCWD, path_of(path), &atime, &mtime, flags) {
-            Ok(()) => {}
-            Err(
-                Errno::EPERM
-                | Errno::EACCES
-                | Errno::EROFS
-                | Errno::ENOSPC
-                | Errno::EDQUOT
-                | Errno::ENOENT
-                | Errno::ESTALE
-                | Errno::EOPNOTSUPP,
-            ) => return Ok(None),
-            Err(errno) => return Err(errno.into()),
-        }
-        let Some(own) = status(path)? else {
-            return Ok(None);
-        };
-        let ctime = ctime_of(&own);
-        let is_new = atime_of(&own) != atime_of(before) || own.atime_seconds == ahead.tv_sec();
-        // sshfs reports the mtime as the ctime, and caches the atime.
-        let is_cached = as_owner && ctime == (own.mtime_seconds, own.mtime_nanoseconds);
-        let is_ignored = !is_new && ctime.0.abs_diff(now.as_secs() as i64) > 1;
-        if ctime == ctime_of(before) && (is_cached || is_ignored) {
-            return Ok(None);
-        }
-        Ok(Some(Self {
-            path: path.to_vec(),
-            ctime,
-            atime: is_new.then(|| atime_of(&own)),
-        }))
+fn set_times(path: &[u8], before: &Status, as_owner: bool) -> io::Result<Option<Touch>> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
+    let ahead = Duration::from_secs(now.as_secs()) + LEAD + Duration::from_nanos(*NONCE);
+    let ahead = TimeSpec::from(ahead);
+    let (atime, mtime) = match as_owner {
+        true => (ahead, TimeSpec::UTIME_OMIT),
+        false => (TimeSpec::UTIME_NOW, TimeSpec::UTIME_NOW),
+    };
+    let flags = UtimensatFlags::NoFollowSymlink;
+    match utimensat(AT_FDCWD, path_of(path), &atime, &mtime, flags) {
+        Ok(()) => {}
+        Err(
+            Errno::EPERM
+            | Errno::EACCES
+            | Errno::EROFS
+            | Errno::ENOSPC
+            | Errno::EDQUOT
+            | Errno::ENOENT
+            | Errno::ESTALE
+            | Errno::EOPNOTSUPP,
+        ) => return Ok(None),
+        Err(errno) => return Err(errno.into()),
     }
-
-    /// Returns what this host makes of it.
-    pub(super) fn verdict(&self) -> io::Result<Verdict> {
-        let own = status(&self.path)?;
-        Ok(own.map_or(Verdict::Differs, |own| {
-            self.compare(ctime_of(&own), atime_of(&own))
-        }))
+    let Some(own) = status(path)? else {
+        return Ok(None);
+    };
+    let ctime = ctime_of(&own);
+    let is_new = atime_of(&own) != atime_of(before) || own.atime_seconds == ahead.tv_sec();
+    // sshfs reports the mtime as the ctime, and caches the atime.
+    let is_cached = as_owner && ctime == (own.mtime_seconds, own.mtime_nanoseconds);
+    let is_ignored = !is_new && ctime.0.abs_diff(now.as_secs() as i64) > 1;
+    if ctime == ctime_of(before) && (is_cached || is_ignored) {
+        return Ok(None);
     }
+    Ok(Some(Touch {
+        path: path.to_vec(),
+        ctime,
+        atime: is_new.then(|| atime_of(&own)),
+    }))
+}
 
-    /// A newer ctime proves nothing, since a clone may be in use too. For that reason, neither does one of whole seconds.
-    fn compare(&self, ctime: Timestamp, atime: Timestamp) -> Verdict {
-        let has_atime = |(seconds, nonce): Timestamp| {
-            atime.1 == nonce && (atime.0 == seconds || nonce != 0 && atime.0 > seconds)
-        };
-        // A read replaces any other.
-        let is_atime_ahead = self.atime.is_some_and(|own| own > self.ctime);
-        match ctime == self.ctime {
-            _ if self.atime.is_some_and(has_atime) => Verdict::Proven,
-            true if ctime.1 != 0 => Verdict::Proven,
-            true if !is_atime_ahead => Verdict::Assumed,
-            _ => Verdict::Differs,
-        }
+/// Returns what this host makes of it.
+pub(super) fn verdict(touch: &Touch) -> io::Result<Verdict> {
+    let own = status(&touch.path)?;
+    Ok(own.map_or(Verdict::Differs, |own| {
+        compare(touch, ctime_of(&own), atime_of(&own))
+    }))
+}
+
+/// A newer ctime proves nothing, since a clone may be in use too. For that reason, neither does one of whole seconds.
+fn compare(touch: &Touch, ctime: Timestamp, atime: Timestamp) -> Verdict {
+    let has_atime = |(seconds, nonce): Timestamp| {
+        atime.1 == nonce && (atime.0 == seconds || nonce != 0 && atime.0 > seconds)
+    };
+    // A read replaces any other.
+    let is_atime_ahead = touch.atime.is_some_and(|own| own > touch.ctime);
+    match ctime == touch.ctime {
+        _ if touch.atime.is_some_and(has_atime) => Verdict::Proven,
+        true if ctime.1 != 0 => Verdict::Proven,
+        true if !is_atime_ahead => Verdict::Assumed,
+        _ => Verdict::Differs,
     }
 }
 
@@ -165,7 +152,7 @@ mod tests {
     use std::path::Path;
 
     fn touch(directory: &Path) -> io::Result<Touch> {
-        let touch = Touch::one_of(&[directory.as_os_str().as_bytes()], libc::S_IFDIR)?;
+        let touch = one_of(&[directory.as_os_str().as_bytes()], libc::S_IFDIR)?;
         Ok(touch.expect("it is the caller's"))
     }
 
@@ -184,10 +171,10 @@ mod tests {
         let (share, clone) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let mut touch = touch(share.path())?;
         work_in(share.path(), &touch)?;
-        assert_eq!(touch.verdict()?, Verdict::Proven);
+        assert_eq!(verdict(&touch)?, Verdict::Proven);
         work_in(clone.path(), &touch)?;
         touch.path = clone.path().as_os_str().as_bytes().to_vec();
-        assert_eq!(touch.verdict()?, Verdict::Differs);
+        assert_eq!(verdict(&touch)?, Verdict::Differs);
         Ok(())
     }
 
@@ -204,7 +191,7 @@ mod tests {
             ((seconds + 5, nonce), false),
         ] {
             earlier.atime = Some(atime);
-            assert_eq!(earlier.verdict()? == Verdict::Proven, is_shown, "{atime:?}");
+            assert_eq!(verdict(&earlier)? == Verdict::Proven, is_shown, "{atime:?}");
         }
         Ok(())
     }
@@ -223,7 +210,7 @@ mod tests {
                 ctime: now,
                 atime: set,
             };
-            assert_eq!(touch.compare(now, seen), verdict, "{set:?} {seen:?}");
+            assert_eq!(compare(&touch, now, seen), verdict, "{set:?} {seen:?}");
         }
     }
 }

@@ -4,11 +4,11 @@
 
 use crate::engine::prelude::*;
 use crate::image::homefs::NetworkMount;
+use crate::image::shares::Share;
 use crate::resources::shares::probe::Probe;
 use crate::resources::shares::table;
 use crate::resources::shares::touch::Verdict;
 use crate::resources::shares::witnesses;
-use crate::resources::shares::witnesses::Share;
 use pmig_core::obstacle::destination::SHARE_SERVED;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
@@ -100,7 +100,7 @@ impl Theirs {
     fn objection(&self, share: &Share) -> io::Result<Option<String>> {
         // For one that is written, the user gets `share-assumed`.
         let needs_no_touch = share.is_written || share.read_only.contains(&share.point);
-        match share.compare()? {
+        match witnesses::compare(share)? {
             Verdict::Proven => {}
             Verdict::Assumed if needs_no_touch => {}
             Verdict::Assumed | Verdict::Unproven => {
@@ -121,7 +121,7 @@ pub(crate) fn shared(
 ) -> io::Result<(Vec<Vec<u8>>, Vec<Found>)> {
     let theirs = Arc::new(Theirs {
         mounts: mounts.to_vec(),
-        shares: witnesses::all(tree).to_vec(),
+        shares: tree.shares.to_vec(),
     });
     let asked = theirs.candidates(&mountinfo::of(THREAD_SELF)?);
     let _user = tree.assume_user()?;

@@ -5,13 +5,14 @@ use crate::files::trees::select::working_directories;
 use crate::image::data;
 use crate::image::homefs::NetworkMount;
 use crate::image::homefs::KINDS;
+use crate::image::shares::Share;
+use crate::image::shares::Timestamp;
 use crate::image::tree::Tree;
 use crate::resources::shares::probe::Probe;
 use crate::resources::shares::table;
+use crate::resources::shares::touch;
 use crate::resources::shares::touch::ctime_of;
 use crate::resources::shares::touch::status;
-use crate::resources::shares::touch::Timestamp;
-use crate::resources::shares::touch::Touch;
 use crate::resources::shares::touch::Verdict;
 use crate::resources::shares::touch::MAX_PATH;
 use pmig_host::paths::ancestor_directories;
@@ -24,8 +25,6 @@ use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
-use serde::Deserialize;
-use serde::Serialize;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -35,27 +34,6 @@ use std::os::unix::ffi::OsStrExt;
 /// How many paths in use are taken, and how many other entries: those in use may change at any time.
 const MAX_USED: usize = 4;
 const MAX_ENTRIES: usize = 4;
-
-/// The witnesses of one mount point. It crosses the wire as JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Share {
-    pub(super) point: Vec<u8>,
-    /// Whether the processes keep results there.
-    pub(super) is_written: bool,
-    pub(super) witnesses: Vec<(Vec<u8>, Timestamp)>,
-    #[serde(default)]
-    pub(super) touch: Option<Touch>,
-    /// The mount points at or below it that are read-only.
-    #[serde(default)]
-    pub(super) read_only: Vec<Vec<u8>>,
-    /// Why it has no witnesses.
-    #[serde(default)]
-    pub(super) failure: Option<String>,
-}
-
-pub(super) fn all(tree: &Tree) -> &[Share] {
-    tree.parts.get::<Vec<Share>>().map_or(&[], Vec::as_slice)
-}
 
 fn ctime(path: &[u8]) -> io::Result<Option<Timestamp>> {
     Ok(status(path)?.as_ref().map(ctime_of))
@@ -80,14 +58,14 @@ fn witness(point: &[u8], directories: &[&[u8]], files: &[&[u8]]) -> io::Result<S
         let outwards = descent(point, path).into_iter().rev();
         candidates.extend(outwards.filter(|path| seen.insert(*path)));
     }
-    let mut touch = Touch::one_of(&candidates, libc::S_IFDIR)?;
+    let mut touch = touch::one_of(&candidates, libc::S_IFDIR)?;
     if touch.is_none() {
         // The user has no say in where that path leads.
         let denied = || io::Error::from(ErrorKind::PermissionDenied);
-        let of_root = or_as_root(|| Touch::one_of(&[point], libc::S_IFDIR)?.ok_or_else(denied));
+        let of_root = or_as_root(|| touch::one_of(&[point], libc::S_IFDIR)?.ok_or_else(denied));
         touch = match of_root {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                Touch::one_of(files, libc::S_IFREG)?
+                touch::one_of(files, libc::S_IFREG)?
             }
             touch => Some(touch?),
         };
@@ -217,42 +195,41 @@ fn needs_proof(
 
 /// The calling thread must see the mounts of the processes, and have their credentials.
 pub(super) fn describe(tree: &mut Tree) -> io::Result<()> {
-    *tree.parts.get_mut() = shares(tree, &mountinfo::of(THREAD_SELF)?)?;
+    tree.shares = shares(tree, &mountinfo::of(THREAD_SELF)?)?;
     Ok(())
 }
 
-impl Share {
-    pub(super) fn verdict(&self, tree: &Tree) -> io::Result<Verdict> {
-        let _user = tree.assume_user()?;
-        self.compare()
-    }
+pub(super) fn verdict(share: &Share, tree: &Tree) -> io::Result<Verdict> {
+    let _user = tree.assume_user()?;
+    compare(share)
+}
 
-    /// The calling thread must have the credentials of the processes.
-    pub(super) fn compare(&self) -> io::Result<Verdict> {
-        if let Some(touch) = &self.touch {
-            return touch.verdict();
-        }
-        let mut verdict = match self.witnesses.is_empty() {
-            true => Verdict::Unproven,
-            false => Verdict::Differs,
-        };
-        for (path, theirs) in &self.witnesses {
-            let Some(own) = status(path)? else { continue };
-            // A client may keep the times of a file while it caches writes.
-            if is_directory(&own) && ctime_of(&own) < *theirs {
-                return Ok(Verdict::Differs);
-            }
-            if ctime_of(&own) == *theirs {
-                verdict = Verdict::Assumed;
-            }
-        }
-        Ok(verdict)
+/// The calling thread must have the credentials of the processes.
+pub(super) fn compare(share: &Share) -> io::Result<Verdict> {
+    if let Some(touch) = &share.touch {
+        return touch::verdict(touch);
     }
+    let mut verdict = match share.witnesses.is_empty() {
+        true => Verdict::Unproven,
+        false => Verdict::Differs,
+    };
+    for (path, theirs) in &share.witnesses {
+        let Some(own) = status(path)? else { continue };
+        // A client may keep the times of a file while it caches writes.
+        if is_directory(&own) && ctime_of(&own) < *theirs {
+            return Ok(Verdict::Differs);
+        }
+        if ctime_of(&own) == *theirs {
+            verdict = Verdict::Assumed;
+        }
+    }
+    Ok(verdict)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::tree::TreeCodec;
     use crate::image::process::Image;
     use pmig_host::workload::Workload;
 
@@ -279,10 +256,10 @@ mod tests {
             witnesses: surveyed,
             ..Share::default()
         };
-        assert_eq!(share.verdict(&tree)?, Verdict::Assumed);
+        assert_eq!(verdict(&share, &tree)?, Verdict::Assumed);
         // As the destination sees it if the source has touched another copy.
         share.witnesses[1].1 .0 += 1;
-        assert_eq!(share.verdict(&tree)?, Verdict::Differs);
+        assert_eq!(verdict(&share, &tree)?, Verdict::Differs);
         Ok(())
     }
 
@@ -313,7 +290,7 @@ mod tests {
     fn a_mount_that_is_not_in_use_yet_is_touched() -> io::Result<()> {
         let (top, tree) = (tempfile::tempdir()?, Tree::from(Image::empty(5)));
         let share = witness(top.path().as_os_str().as_bytes(), &[], &[])?;
-        assert_eq!(share.verdict(&tree)?, Verdict::Proven);
+        assert_eq!(verdict(&share, &tree)?, Verdict::Proven);
         Ok(())
     }
 
@@ -358,18 +335,18 @@ mod tests {
                 witness(point, &[point], &[file])
             })
         };
-        assert_eq!(survey(0o644)?.verdict(&tree)?, Verdict::Unproven);
+        assert_eq!(verdict(&survey(0o644)?, &tree)?, Verdict::Unproven);
         let share = survey(0o666)?;
         let touch = share.touch.clone().expect("a touch");
         assert_eq!(touch.path, file);
         while ctime(file)? == Some(touch.ctime) {
             fs::write(&log, "result")?;
         }
-        assert_eq!(share.verdict(&tree)?, Verdict::Proven);
+        assert_eq!(verdict(&share, &tree)?, Verdict::Proven);
         // As on a clone that is written too.
         let times = fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH);
         fs::File::open(&log)?.set_times(times)?;
-        assert_eq!(share.verdict(&tree)?, Verdict::Differs);
+        assert_eq!(verdict(&share, &tree)?, Verdict::Differs);
         Ok(())
     }
 
@@ -380,13 +357,10 @@ mod tests {
         let fill = || fs::create_dir_all(point.join("ann"));
         fill()?;
         let remote_mounts = vec![point.clone()];
-        data::set_workload(
-            &mut tree,
-            Some(Workload {
-                remote_mounts,
-                ..Workload::default()
-            }),
-        );
+        tree.workload = Some(Workload {
+            remote_mounts,
+            ..Workload::default()
+        });
         let (template, bytes) = (
             mountinfo::of(THREAD_SELF)?.remove(0),
             point.as_os_str().as_bytes(),
@@ -397,25 +371,25 @@ mod tests {
             options: Vec::new(),
             ..template.clone()
         };
-        *tree.parts.get_mut() = shares(&tree, &[mount(b"/unused"), mount(bytes)])?;
+        tree.shares = shares(&tree, &[mount(b"/unused"), mount(bytes)])?;
         let tree = Tree::from_records(&tree.to_records()).expect("a tree");
         assert!(matches!(
-            all(&tree),
+            &tree.shares[..],
             [Share {
                 is_written: true,
                 ..
             }]
         ));
         // Past the tick of the clock that stamps files.
-        while ctime(bytes)? == Some(all(&tree)[0].witnesses[0].1) {
+        while ctime(bytes)? == Some(tree.shares[0].witnesses[0].1) {
             fs::write(point.join("result"), "")
                 .and_then(|()| fs::remove_file(point.join("result")))?;
         }
-        assert_eq!(all(&tree)[0].verdict(&tree)?, Verdict::Proven);
-        while ctime(&all(&tree)[0].witnesses[1].0)? == Some(all(&tree)[0].witnesses[1].1) {
+        assert_eq!(verdict(&tree.shares[0], &tree)?, Verdict::Proven);
+        while ctime(&tree.shares[0].witnesses[1].0)? == Some(tree.shares[0].witnesses[1].1) {
             fs::remove_dir_all(&point).and_then(|()| fill())?;
         }
-        assert_eq!(all(&tree)[0].verdict(&tree)?, Verdict::Differs);
+        assert_eq!(verdict(&tree.shares[0], &tree)?, Verdict::Differs);
         Ok(())
     }
 }

@@ -9,7 +9,6 @@ use crate::resources::inet::capture::service_addresses;
 use crate::resources::siblings::census::Snapshot;
 use pmig_host::addresses;
 use pmig_host::workload::Member;
-use pmig_host::workload::Workload;
 use pmig_wire::inet::MovedAddress;
 use std::io;
 use std::net::IpAddr;
@@ -87,7 +86,7 @@ pub fn remember(tree: &mut Tree) {
         Some(_) => Vec::new(),
         None => served(tree),
     };
-    if let Some(workload) = tree.parts.get_mut::<Option<Workload>>() {
+    if let Some(workload) = &mut tree.workload {
         workload.addresses = addresses;
     }
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Marks the sockets whose peer moves too, so that they are neither refused nor relayed.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::siblings;
 use crate::image::tree::Tree;
 use crate::resources::inet::capture::listed;

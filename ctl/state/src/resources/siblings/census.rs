@@ -131,7 +131,7 @@ pub struct FrozenGroup {
 }
 
 impl FrozenGroup {
-    pub(super) fn of(tree: &Tree) -> Arc<Self> {
+    pub(crate) fn of(tree: &Tree) -> Arc<Self> {
         static ALL: Registry<Vec<Member>, FrozenGroup> = Registry::new();
         ALL.get(siblings::group(tree).to_vec())
     }

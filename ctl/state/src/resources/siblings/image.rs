@@ -3,37 +3,21 @@
 
 use crate::image::data;
 use crate::image::inet::address_of;
+use crate::image::socket_states::Link;
 use crate::image::tree::Tree;
 use pmig_host::workload::Member;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-/// How such a socket is restored. Inode numbers are those of the source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Link {
-    /// An IP socket, which finds its peer by address.
-    Inet,
-    /// A unix socket that is created together with its peer, which had this inode.
-    Creates(u64),
-    /// That peer, with the same inode.
-    Takes(u64),
-    /// A unix datagram socket that is connected one way to the named socket with this inode.
-    SendsTo(u64),
-}
-
-/// By socket ID.
-pub(crate) type Links = BTreeMap<u32, Link>;
 
 /// Returns the links of the sockets that the tree still has.
 pub(crate) fn links(tree: &Tree) -> impl Iterator<Item = (u32, Link)> + '_ {
-    let all = tree.parts.get::<Links>().into_iter().flatten();
+    let all = tree.socket_links.iter();
     all.map(|(id, link)| (*id, *link))
         .filter(|(id, _)| tree.knows_socket(*id))
 }
 
 /// Returns the link of the socket `id`.
 pub(crate) fn link(tree: &Tree, id: u32) -> Option<Link> {
-    tree.parts.get::<Links>()?.get(&id).copied()
+    tree.socket_links.get(&id).copied()
 }
 
 /// Returns the members of its group, or none if it moves alone.

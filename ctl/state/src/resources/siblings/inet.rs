@@ -3,8 +3,7 @@
 
 use crate::image::inet::InetSocketImage;
 use crate::image::siblings;
-use crate::image::siblings::Link;
-use crate::image::siblings::Links;
+use crate::image::socket_states::Link;
 use crate::image::tree::Tree;
 use crate::resources::inet::capture::keep_orphans;
 use crate::resources::inet::capture::listed;
@@ -41,8 +40,7 @@ pub(super) fn link(tree: &mut Tree, frozen: Option<&FrozenGroup>) -> io::Result<
         true => on_host(tree, frozen)?,
         false => on_bridge(tree, frozen, &host)?,
     };
-    tree.parts
-        .get_mut::<Links>()
+    tree.socket_links
         .extend(linked.into_iter().map(|id| (id, Link::Inet)));
     Ok(())
 }

@@ -10,7 +10,5 @@ pub mod capture;
 pub mod census;
 mod inet;
 pub(crate) mod resource;
-#[cfg(test)]
-mod tests;
 mod unix;
 pub mod unix_diag;

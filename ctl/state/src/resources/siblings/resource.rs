@@ -5,8 +5,7 @@ use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::references::invalid;
 use crate::image::siblings;
-use crate::image::siblings::Link;
-use crate::image::siblings::Links;
+use crate::image::socket_states::Link;
 use pmig_wire::unix::link;
 use pmig_wire::unix::property;
 use pmig_wire::unix::SocketLink;
@@ -44,7 +43,7 @@ fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<()
         link::SENDS_TO => Link::SendsTo(inode),
         _ => return invalid(Kind::SocketLink, id.into(), "unknown role"),
     };
-    let links = tree.parts.get_mut::<Links>();
+    let links = &mut tree.socket_links;
     match links.insert(id, link) {
         Some(_) => Err(ImageError::Duplicate(Kind::SocketLink, id.into())),
         None if links.len() > MAX_FILES => Err(ImageError::TooMany(Kind::SocketLink)),
@@ -72,7 +71,7 @@ fn encode(tree: &Tree, out: &mut Buffer) {
 }
 
 fn validate(tree: &Tree) -> Result<(), ImageError> {
-    for (&id, link) in tree.parts.get::<Links>().into_iter().flatten() {
+    for (&id, link) in &tree.socket_links {
         let unix = tree
             .unix_socket(id)
             .filter(|end| end.peer() == 0 && !end.has(property::LISTENING));

@@ -4,8 +4,8 @@
 //! Such a socket is described as one whose peer is closed. That is restored with a temporary peer, which the sibling keeps.
 
 use crate::image::siblings;
-use crate::image::siblings::Link;
-use crate::image::siblings::Links;
+use crate::image::socket_states::Link;
+use crate::image::socket_states::Links;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::siblings::census::FrozenGroup;
@@ -143,7 +143,7 @@ pub(super) fn link(tree: &mut Tree, frozen: Option<&FrozenGroup>) -> io::Result<
             None => flags,
         });
     }
-    tree.parts.get_mut::<Links>().extend(links);
+    tree.socket_links.extend(links);
     adopt_messages(tree);
     Ok(())
 }

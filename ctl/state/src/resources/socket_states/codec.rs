@@ -2,11 +2,9 @@
 //! Decodes, encodes and validates the less common state of sockets.
 
 use crate::image::error::ImageError;
-use crate::image::inet::InetSocketImage;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
-use crate::image::socket_states::InFlight;
 use crate::image::socket_states::SocketFileLocation;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
@@ -14,7 +12,6 @@ use pmig_host::paths::split;
 use pmig_wire::inet;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::SocketCause;
-use pmig_wire::inet::TcpData;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::unix::property;
@@ -24,76 +21,6 @@ use pmig_wire::unix::DATAGRAM;
 use pmig_wire::unix::FIRST_PENDING;
 use pmig_wire::unix::PLACE_LINKED;
 use std::collections::BTreeMap;
-use std::collections::HashMap;
-
-/// Bytes of a receive queue per record.
-const PIECE: usize = 32 * 1024;
-
-impl Tree {
-    /// Returns the absolute path of a bound unix socket's file.
-    pub(crate) fn unix_path<'a>(&'a self, end: &'a UnixSocketImage) -> &'a [u8] {
-        let place = self.socket_states.places.get(&end.id());
-        place.map_or(&end.name, |place| &place.path)
-    }
-
-    /// Returns whether clients can reach a unix socket through its file.
-    pub(crate) fn is_reachable(&self, end: &UnixSocketImage) -> bool {
-        let place = self.socket_states.places.get(&end.id());
-        let is_linked = !end.is_gone() || place.is_some_and(|place| place.is_linked);
-        end.file.is_some() && end.has(property::OWN_NAME) && is_linked
-    }
-
-    /// Returns whether the destination creates a file at [`Self::unix_path`], even if only temporarily.
-    pub(crate) fn needs_place(&self, end: &UnixSocketImage) -> bool {
-        let is_displaced = self.socket_states.places.contains_key(&end.id());
-        end.file.is_some() && (!is_displaced || self.is_reachable(end))
-    }
-
-    /// Returns whether it is a terminated TCP connection, which needs neither its address nor its peer.
-    pub(crate) fn is_disconnected(&self, end: &InetSocketImage) -> bool {
-        let own = self.socket_states.shutdowns.get(&end.id());
-        own.is_some_and(|own| own.peer_port.get() != 0)
-    }
-
-    /// Returns all open files in flight in unix sockets, in queue order.
-    pub(crate) fn in_flight(&self) -> Vec<InFlight> {
-        let mut counts: HashMap<u32, u32> = HashMap::new();
-        let mut all = Vec::new();
-        for waiting in &self.unix_messages {
-            let id = waiting.message.file.get();
-            let carrier = self.socket_states.pending.get(&id).copied().unwrap_or(id);
-            for file in waiting.rights.iter().copied() {
-                let count = counts.entry(carrier).or_default();
-                let index = std::mem::replace(count, count.saturating_add(1));
-                all.push(InFlight {
-                    file,
-                    carrier,
-                    index,
-                });
-            }
-        }
-        all
-    }
-
-    /// Encodes the requests with which the module closes or shuts down an IP socket and refills its receive queue.
-    pub(crate) fn shutdown_records(&self, end: &InetSocketImage) -> Vec<Vec<u8>> {
-        let Some(own) = self.socket_states.shutdowns.get(&end.id()) else {
-            return Vec::new();
-        };
-        let request = |data: Option<&[u8]>| {
-            let mut buffer = Buffer(Vec::new());
-            buffer.record(&end.socket, &[]);
-            buffer.record(own, &[]);
-            if let Some(bytes) = data {
-                let (socket, queue) = (own.socket, inet::RECEIVED.into());
-                buffer.record(&TcpData { socket, queue }, bytes);
-            }
-            buffer.0
-        };
-        let pieces = end.received.chunks(PIECE).map(Some);
-        std::iter::once(None).chain(pieces).map(request).collect()
-    }
-}
 
 fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<(), ImageError> {
     if all.len() >= MAX_FILES {
@@ -107,10 +34,6 @@ fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<
 
 /// The longest text of a [`SocketCause`].
 const MAX_CAUSE: usize = 128;
-
-/// Why sockets are refused, by their IDs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Causes(BTreeMap<u32, Vec<u8>>);
 
 /// Decodes a `UnixPlace`, `UnixPending`, `SocketCause` or `InetShutdown` record.
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
@@ -135,7 +58,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
                 return invalid(kind, id.into(), "it is too long");
             }
             // A TCP and a unix connection that wait to be accepted can have one ID.
-            let causes = &mut tree.parts.get_mut::<Causes>().0;
+            let causes = &mut states.causes;
             causes.remove(&id);
             insert(causes, kind, id, text.to_vec())
         }
@@ -154,12 +77,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
 /// Appends the records of all socket states.
 pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
     let states = &tree.socket_states;
-    for (id, text) in tree
-        .parts
-        .get::<Causes>()
-        .iter()
-        .flat_map(|causes| &causes.0)
-    {
+    for (id, text) in &states.causes {
         buffer.record(
             &SocketCause {
                 socket: (*id).into(),
@@ -258,7 +176,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
+    use crate::image::inet::InetSocketImage;
     use crate::image::process::Image;
     use pmig_wire::file::FileKind;
     use pmig_wire::inet::InetSocket;

@@ -54,6 +54,24 @@ pub struct SocketStates {
     pub(crate) pending: BTreeMap<u32, u32>,
     /// IP sockets that are closed or shut down.
     pub(crate) shutdowns: BTreeMap<u32, InetShutdown>,
+    /// Why sockets are refused.
+    pub(crate) causes: BTreeMap<u32, Vec<u8>>,
     /// Only on the source; no record carries them.
     pub borrowed: Vec<BorrowedInFlight>,
 }
+
+/// How a socket is restored whose peer is in another member of the group. Inode numbers are those of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Link {
+    /// An IP socket, which finds its peer by address.
+    Inet,
+    /// A unix socket that is created together with its peer, which had this inode.
+    Creates(u64),
+    /// That peer, with the same inode.
+    Takes(u64),
+    /// A unix datagram socket that is connected one way to the named socket with this inode.
+    SendsTo(u64),
+}
+
+/// By socket ID.
+pub(crate) type Links = BTreeMap<u32, Link>;

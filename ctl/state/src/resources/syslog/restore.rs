@@ -92,12 +92,12 @@ pub(crate) fn connect(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::testing;
+    use crate::fixtures;
 
     #[test]
     fn the_journal_header_names_the_program() {
-        let mut tree = testing::image(7);
-        testing::add_descriptor(&mut tree.processes[0], 3, 9, 0);
+        let mut tree = fixtures::image(7);
+        fixtures::add_descriptor(&mut tree.processes[0], 3, 9, 0);
         let own = LogSocket {
             file: 9.into(),
             service: (LogService::Lines as u32).into(),

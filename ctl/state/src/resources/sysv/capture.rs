@@ -7,9 +7,9 @@
 //! belong to the tree.
 
 use crate::engine::resource::Leftover;
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::sysv::is_attached;
 use crate::image::sysv::Semaphores;
 use crate::image::sysv::SysvMessage;

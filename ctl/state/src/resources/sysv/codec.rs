@@ -2,7 +2,6 @@
 //! Decodes, encodes and validates the image records of System V IPC objects.
 
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::records::charge;
 use crate::image::records::push_record;
@@ -22,7 +21,6 @@ use pmig_wire::sysv::QueuedMessage;
 use pmig_wire::sysv::Semaphore;
 use pmig_wire::sysv::SemaphoreSet;
 use pmig_wire::sysv::SemaphoreUndo;
-use pmig_wire::sysv::SharedMemory;
 use pmig_wire::sysv::FLAGS;
 use pmig_wire::sysv::MAX_SEMAPHORES;
 use std::collections::HashMap;
@@ -42,15 +40,6 @@ const PIECE: usize = 32 * 1024;
 const MAX_VALUE: u32 = 32767;
 /// `-1`, which `IPC_SET` rejects as an invalid ID.
 const NOBODY: u32 = u32::MAX;
-
-impl Tree {
-    /// Returns the segment that an open file refers to.
-    pub(crate) fn segment_of(&self, of: &OpenFile) -> Option<&SharedMemory> {
-        let id = of.segment_id()?;
-        let mut segments = self.sysv.segments.iter();
-        segments.find(|one| one.ipc.id.get() == id)
-    }
-}
 
 fn parse<'a, T: pmig_wire::record::Payload>(
     record: &Record<'a>,
@@ -310,10 +299,12 @@ pub(crate) fn complete(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image::file::OpenFile;
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
     use pmig_wire::mm::Vma;
     use pmig_wire::sysv::MessageQueue;
+    use pmig_wire::sysv::SharedMemory;
     use zerocopy::FromZeros;
 
     fn ipc(id: u32) -> Ipc {
@@ -376,7 +367,7 @@ mod tests {
         let mut bytes = Buffer::default();
         encode(&tree.sysv, &mut bytes);
         let mut sysv = Sysv::default();
-        for record in pmig_wire::record::Reader::new(bytes.bytes()) {
+        for record in pmig_wire::record::Reader::new(&bytes.0) {
             take(&mut sysv, &mut 0, &record.expect("a record")).expect("a good record");
         }
         assert_eq!(sysv, tree.sysv);

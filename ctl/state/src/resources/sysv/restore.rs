@@ -504,7 +504,7 @@ pub(crate) struct Segments(HashMap<u32, (u32, u64)>);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vessels::cleanup_list::tests::assert_released;
+    use crate::golden::assert_released;
 
     #[test]
     fn the_released_cleanup_list_is_read() {

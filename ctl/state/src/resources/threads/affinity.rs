@@ -6,7 +6,6 @@ use crate::image::tree::Tree;
 use pmig_host::view::on_host;
 use pmig_sys::process;
 use pmig_sys::procfs;
-use pmig_wire::thread::CpuOrigin;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -25,7 +24,7 @@ pub(crate) fn possible() -> io::Result<u32> {
 
 /// Returns what [`possible`] was on the host that has started the processes.
 pub(crate) fn origin(tree: &Tree) -> Option<u32> {
-    Some(tree.parts.get::<Option<CpuOrigin>>()?.as_ref()?.cpus.get())
+    Some(tree.cpu_origin?.cpus.get())
 }
 
 /// Returns that number if this host exceeds it.

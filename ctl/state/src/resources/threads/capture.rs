@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the CPU affinity, I/O priority and `SCHED_DEADLINE` parameters of threads.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::thread::ThreadPlacement;
 use pmig_core::validate::SCHED_DEADLINE;

@@ -32,7 +32,7 @@ pub(crate) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
         args![real, effective, saved],
     );
     if one.fsgid != one.egid {
-        list.expect_after("set the fsgid", libc::SYS_setfsgid, one.fsgid.get());
+        expect_after(list, "set the fsgid", libc::SYS_setfsgid, one.fsgid.get());
     }
     let (real, effective, saved) = (one.uid.get(), one.euid.get(), one.suid.get());
     list.call(
@@ -41,7 +41,7 @@ pub(crate) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bo
         args![real, effective, saved],
     );
     if one.fsuid != one.euid {
-        list.expect_after("set the fsuid", libc::SYS_setfsuid, one.fsuid.get());
+        expect_after(list, "set the fsuid", libc::SYS_setfsuid, one.fsuid.get());
     }
 
     // Inheritable before bounding: outside the bounding set nothing can be added to it.
@@ -73,10 +73,8 @@ fn numbers(set: u64) -> impl Iterator<Item = u64> {
     (0..u64::from(u64::BITS - set.leading_zeros())).filter(move |number| set >> number & 1 == 1)
 }
 
-impl List {
-    /// Appends `setfsuid` or `setfsgid`. These return the previous ID, so a second call verifies the first.
-    fn expect_after(&mut self, what: &'static str, number: libc::c_long, wanted: u32) {
-        self.attempt(what, number, args![wanted]);
-        self.expect(what, number, args![wanted], wanted.into());
-    }
+/// Appends `setfsuid` or `setfsgid`. These return the previous ID, so a second call verifies the first.
+fn expect_after(list: &mut List, what: &'static str, number: libc::c_long, wanted: u32) {
+    list.attempt(what, number, args![wanted]);
+    list.expect(what, number, args![wanted], wanted.into());
 }

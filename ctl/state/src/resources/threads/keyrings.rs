@@ -175,7 +175,7 @@ fn kerberos_risks(tree: &Tree) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::testing;
+    use crate::fixtures;
     use pmig_wire::file::FileKind;
     use std::io::BufRead;
     use std::io::BufReader;
@@ -203,9 +203,9 @@ mod tests {
                 .stdout(Stdio::piped())
                 .spawn()?;
             BufReader::new(job.stdout.as_mut().expect("a pipe")).read_line(&mut String::new())?;
-            let mut tree = testing::image(job.id());
-            let id = testing::add_file(&mut tree, FileKind::Regular, library.as_ref(), 0);
-            testing::add_vma(&mut tree, 0x1000, 1, 0);
+            let mut tree = fixtures::image(job.id());
+            let id = fixtures::add_file(&mut tree, FileKind::Regular, library.as_ref(), 0);
+            fixtures::add_vma(&mut tree.processes[0], 0x1000, 1, 0);
             tree.processes[0].vmas[0].file.set(id);
             assert_eq!(
                 String::from_iter(

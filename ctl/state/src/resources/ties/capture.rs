@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Replaces pipes, ttys and sockets whose other end stays behind with relay channels in the process image.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
 use crate::image::ties::RelayedFile;
@@ -79,18 +79,6 @@ pub fn parent_waits(tree: &Tree, is_by_ssh: bool) -> Found {
             "the parent of the process would see it killed: {cause} rules out a deputy"
         ),
         ..Found::process(&PARENT_WAITS)
-    }
-}
-
-impl Tree {
-    /// Returns whether the restore helper of these processes could become their proxy.
-    pub(super) fn can_have_proxy(&self) -> bool {
-        let is_apart =
-            self.network.is_some() || self.user_namespace.is_some() || !self.mounts.is_empty();
-        !is_apart
-            && self.container.is_none()
-            && self.services.is_empty()
-            && self.place_of(1).is_none()
     }
 }
 

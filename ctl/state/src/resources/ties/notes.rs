@@ -125,9 +125,9 @@ pub(crate) fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::add_descriptor;
     use crate::image::process::Image;
     use crate::image::ties::RelayedFile;
-    use crate::restorer::testing::add_descriptor;
 
     /// Returns whether a process with this relayed file is told that its new connections would go elsewhere.
     fn would_lose_its_server(endpoint: Endpoint) -> bool {

@@ -2,8 +2,8 @@
 //! When processes migrate again, captures their ties from this host's proxy, so that the proxy on the next host
 //! connects directly to the home node.
 
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures open TUN/TAP devices.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::namespaces::device_sysctls;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;

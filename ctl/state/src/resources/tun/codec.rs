@@ -19,16 +19,6 @@ use pmig_wire::record::Record;
 use pmig_wire::tun::Tun;
 use std::collections::HashSet;
 
-impl Tree {
-    /// Returns whether a TUN/TAP device called `name` migrates with the tree.
-    pub(crate) fn brings_device(&self, name: &[u8]) -> bool {
-        let devices = self.tuns.iter().filter_map(|one| one.device.as_ref());
-        devices
-            .map(|one| image::netns::device_name(&one.name))
-            .any(|own| own == name)
-    }
-}
-
 /// Decodes a `Tun` record, or the device or configuration of the preceding one.
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
@@ -110,7 +100,8 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::codec::tree::TreeCodec;
+    use crate::fixtures::file;
     use crate::image::netns::Lifetime;
     use crate::image::netns::NetlinkConfigImage;
     use crate::image::process::Image;

@@ -11,7 +11,7 @@ use crate::engine::rendezvous::Participant;
 use crate::engine::rendezvous::Round;
 use crate::engine::stage::Restore;
 use crate::image::siblings;
-use crate::image::siblings::Link;
+use crate::image::socket_states::Link;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::unix::restore::TemporaryPeers;

@@ -4,9 +4,9 @@
 //! The agent inspects open files through file descriptors. For these files the module installs one in the agent, and
 //! the message stays queued.
 
-use crate::error::io;
-use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::socket_states::BorrowedInFlight;
 use crate::image::socket_states::InFlight;
 use crate::image::tree::Tree;

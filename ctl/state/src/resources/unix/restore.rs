@@ -3,7 +3,7 @@
 
 use crate::engine::fdstore::FileRestorer;
 use crate::image::siblings;
-use crate::image::siblings::Link;
+use crate::image::socket_states::Link;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::service::activation;

@@ -8,8 +8,8 @@
 //! A socket whose file was renamed or unlinked is bound while the restore helper is chrooted into an empty directory,
 //! so any name is free and has no effect outside. Its file then waits under a temporary name in the same way.
 
-use crate::files::credentials::act;
 use crate::files::directories;
+use crate::image::credentials::act;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::service::activation;
@@ -555,7 +555,7 @@ mod tests {
             );
             match released {
                 true => undo_log.place(),
-                false => undo_log.discard(),
+                false => crate::undo::discard(&mut undo_log),
             }
             let found = fs::metadata(&path).expect("status");
             assert_eq!(inode_of(&found) == old_inode, !released);
@@ -589,7 +589,7 @@ mod tests {
             drop(paths);
             match stays {
                 true => undo_log.place(),
-                false => undo_log.discard(),
+                false => crate::undo::discard(&mut undo_log),
             }
             assert_eq!(path.exists(), stays);
         }

@@ -3,8 +3,8 @@
 
 use crate::arch::Context;
 use crate::compat::vdso_code::Code;
-use crate::error::io;
-use crate::error::CaptureError;
+use crate::image::error::io;
+use crate::image::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::vdso::retired;

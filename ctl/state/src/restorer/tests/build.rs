@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the mappings, file descriptors and address space boundaries of real vessels.
 
+use crate::fixtures::*;
 use crate::image::pipe::PipeBytes;
 use crate::image::unix::UnixQueuedMessage;
 use crate::image::unix::UnixSocketImage;
@@ -31,21 +32,26 @@ fn mappings_are_restored_at_their_addresses() {
     let pid = free_pid(1);
     let mut image = image(pid);
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE;
-    add_vma(&mut image, 0x40_0000, 16, rw);
-    add_vma(&mut image, 0x50_0000, 2, vma::MAY_WRITE);
+    add_vma(&mut image.processes[0], 0x40_0000, 16, rw);
+    add_vma(&mut image.processes[0], 0x50_0000, 2, vma::MAY_WRITE);
     add_vma(
-        &mut image,
+        &mut image.processes[0],
         0x60_0000,
         1,
         vma::READ | vma::EXEC | vma::MAY_WRITE,
     );
     add_vma(
-        &mut image,
+        &mut image.processes[0],
         0x7000_0000,
         1 << 24,
         rw | vma::NORESERVE | vma::DONTDUMP | vma::NOHUGEPAGE,
     );
-    add_vma(&mut image, 0x7ffc_0000_0000, 33, rw | vma::GROWSDOWN);
+    add_vma(
+        &mut image.processes[0],
+        0x7ffc_0000_0000,
+        33,
+        rw | vma::GROWSDOWN,
+    );
     let directory = directory();
     let path = directory.path().join("mapped");
     fs::write(&path, vec![7u8; 8192]).expect("write");
@@ -56,8 +62,10 @@ fn mappings_are_restored_at_their_addresses() {
         open::READ | open::WRITE,
     );
     let flags = rw | vma::FILE | vma::SHARED;
-    add_vma(&mut image, 0x6000_0000, 2, flags).file.set(file);
-    let private = add_vma(&mut image, 0x6100_0000, 1, rw | vma::FILE);
+    add_vma(&mut image.processes[0], 0x6000_0000, 2, flags)
+        .file
+        .set(file);
+    let private = add_vma(&mut image.processes[0], 0x6100_0000, 1, rw | vma::FILE);
     private.file.set(file);
     private.offset.set(4096);
     // One shared object with two views and a part that is not mapped.
@@ -75,8 +83,10 @@ fn mappings_are_restored_at_their_addresses() {
         .size
         .set(8 * 4096);
     let flags = rw | vma::SHARED | vma::SHARED_ANONYMOUS;
-    add_vma(&mut image, 0x6200_0000, 4, flags).file.set(shared);
-    let view = add_vma(&mut image, 0x6300_0000, 2, flags & !vma::WRITE);
+    add_vma(&mut image.processes[0], 0x6200_0000, 4, flags)
+        .file
+        .set(shared);
+    let view = add_vma(&mut image.processes[0], 0x6300_0000, 2, flags & !vma::WRITE);
     view.file.set(shared);
     view.offset.set(2 * 4096);
 
@@ -186,10 +196,10 @@ fn file_descriptors_keep_their_fds() {
         (900, here, 0),
         (901, input, 0),
     ] {
-        add_descriptor(&mut image, fd, file, flags);
+        add_descriptor(&mut image.processes[0], fd, file, flags);
     }
-    image.process.working_directory.set(here);
-    image.process.umask.set(0o077);
+    image.processes[0].process.working_directory.set(here);
+    image.processes[0].process.umask.set(0o077);
 
     let mut vessel = built(&image, &SpawnOptions::default());
     vessel.finish(&image).expect("finish");
@@ -260,11 +270,16 @@ fn signals_and_boundaries_are_set() {
     let mut image = image(pid);
     let program = Path::new("/bin/true").canonicalize().expect("true");
     let executable = add_file(&mut image, FileKind::Regular, &program, open::READ);
-    image.process.executable.set(executable);
+    image.processes[0].process.executable.set(executable);
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE;
-    add_vma(&mut image, 0x50_0000, 4, rw);
-    add_vma(&mut image, 0x7ffc_0000_0000, 4, rw | vma::GROWSDOWN);
-    let memory = &mut image.memory;
+    add_vma(&mut image.processes[0], 0x50_0000, 4, rw);
+    add_vma(
+        &mut image.processes[0],
+        0x7ffc_0000_0000,
+        4,
+        rw | vma::GROWSDOWN,
+    );
+    let memory = &mut image.processes[0].memory;
     memory.start_code.set(0x40_0000);
     memory.end_code.set(0x40_1000);
     memory.start_data.set(0x41_0000);
@@ -276,7 +291,7 @@ fn signals_and_boundaries_are_set() {
     memory.arg_end.set(0x7ffc_0000_2010);
     memory.env_start.set(0x7ffc_0000_2010);
     memory.env_end.set(0x7ffc_0000_2020);
-    image.auxv = [6u64, 4096, 25, 0x1234, 0, 0]
+    image.processes[0].auxv = [6u64, 4096, 25, 0x1234, 0, 0]
         .iter()
         .flat_map(|word| word.to_le_bytes())
         .collect();
@@ -285,10 +300,10 @@ fn signals_and_boundaries_are_set() {
     action.handler.set(0x40_0100);
     action.flags.set(0x0400_0000);
     action.restorer.set(0x40_0200);
-    image.actions.push(action);
+    image.processes[0].actions.push(action);
     action.signal.set(libc::SIGPIPE as u32);
     action.handler.set(1);
-    image.actions.push(action);
+    image.processes[0].actions.push(action);
 
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
@@ -302,7 +317,7 @@ fn signals_and_boundaries_are_set() {
         program
     );
     let auxv = fs::read(format!("/proc/{pid}/auxv")).expect("auxv");
-    assert_eq!(auxv.get(..48), image.auxv.get(..48));
+    assert_eq!(auxv.get(..48), image.processes[0].auxv.get(..48));
     vessel.finish(&image).expect("finish");
     assert_eq!(
         status(pid, "SigCgt:"),
@@ -337,17 +352,26 @@ fn the_vdso_moves_to_its_address() {
     let shift = first.0.wrapping_sub(0x7ffd_1234_5000);
     for (start, end) in &special {
         add_vma(
-            &mut image,
+            &mut image.processes[0],
             start.wrapping_sub(shift),
             (end - start) / 4096,
             vma::READ | vma::SPECIAL,
         );
     }
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE | vma::GROWSDOWN;
-    add_vma(&mut image, 0x7ffd_1230_0000, 33, rw);
-    image.memory.vvar_start.set(first.0.wrapping_sub(shift));
-    image.memory.vdso_start.set(last.0.wrapping_sub(shift));
-    image.memory.vdso_end.set(last.1.wrapping_sub(shift));
+    add_vma(&mut image.processes[0], 0x7ffd_1230_0000, 33, rw);
+    image.processes[0]
+        .memory
+        .vvar_start
+        .set(first.0.wrapping_sub(shift));
+    image.processes[0]
+        .memory
+        .vdso_start
+        .set(last.0.wrapping_sub(shift));
+    image.processes[0]
+        .memory
+        .vdso_end
+        .set(last.1.wrapping_sub(shift));
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).expect("maps");
@@ -424,7 +448,7 @@ fn unix_sockets_are_connected_and_filled() {
     wait(bound, sends, &[], b"sent");
     wait(bound, 0, &[], b"from nobody");
     for (fd, file) in (3..).zip(sockets) {
-        add_descriptor(&mut image, fd, file, 0);
+        add_descriptor(&mut image.processes[0], fd, file, 0);
     }
     let mut vessel = built(&image, &SpawnOptions::default());
     vessel.finish(&image).expect("finish");

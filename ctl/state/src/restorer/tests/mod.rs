@@ -2,17 +2,22 @@
 //! Tests with real vessels, inspected through /proc.
 
 mod build;
+mod file_rules;
 mod plan;
 mod preopened;
 mod rings;
+mod siblings;
+mod stale_pages;
 mod tables;
 mod terminals;
 
+use crate::fixtures::*;
+use crate::host_check::check;
+use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::resources::namespaces;
 use crate::restorer::testing::*;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::restorer::*;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
@@ -44,11 +49,14 @@ fn root_follows_no_link_of_a_user() {
     for (owner, there, is_opened) in [(0, 0, true), (1234, 0, false), (0, 1234, false)] {
         std::os::unix::fs::lchown(&link, Some(owner), None).expect("chown");
         let mut image = image(free_pid(1));
-        let own = image.threads[0].credentials.as_mut().expect("credentials");
+        let own = image.processes[0].threads[0]
+            .credentials
+            .as_mut()
+            .expect("credentials");
         own.credentials.fsuid.set(1234);
         let file = add_file(&mut image, FileKind::Regular, &link, open::READ);
         image.access[0].uid.set(there);
-        add_descriptor(&mut image, 3, file, 0);
+        add_descriptor(&mut image.processes[0], 3, file, 0);
         let mut vessel = vessel(&image, &SpawnOptions::default());
         assert_eq!(vessel.build(&image).is_ok(), is_opened, "{owner} {there}");
         vessel.kill();
@@ -90,7 +98,7 @@ fn another_file_under_the_same_name_is_refused() {
     let path = directory.path().join("data");
     fs::write(&path, b"before").expect("write");
     let file = add_file(&mut image, FileKind::Regular, &path, open::READ);
-    add_descriptor(&mut image, 3, file, 0);
+    add_descriptor(&mut image.processes[0], 3, file, 0);
     assert_eq!(check(&image, CaptureMode::Frozen, 0), []);
     fs::write(&path, b"afterwards").expect("write");
     let codes: Vec<_> = check(&image, CaptureMode::Frozen, 0)
@@ -120,12 +128,12 @@ fn a_thousand_threads_have_their_tids() {
     require_root();
     let pid = free_pid(1001);
     let mut image = image(pid);
-    add_threads(&mut image, pid + 1..pid + 1000);
+    add_threads(&mut image.processes[0], pid + 1..pid + 1000);
     let start = std::time::Instant::now();
     let mut vessel = vessel(&image, &SpawnOptions::default());
     // Some threads exited and others started before the freeze.
-    image.threads.truncate(899);
-    add_threads(&mut image, std::iter::once(pid + 1000));
+    image.processes[0].threads.truncate(899);
+    add_threads(&mut image.processes[0], std::iter::once(pid + 1000));
     vessel.build(&image).expect("build");
     println!("build: {:?}", start.elapsed());
     assert_eq!(status(pid, "Threads:"), "900");
@@ -143,7 +151,7 @@ fn a_thousand_threads_have_their_tids() {
 fn ten_thousand_threads_have_their_tids() {
     require_root();
     let mut image = image(20_000);
-    add_threads(&mut image, 20_001..30_000);
+    add_threads(&mut image.processes[0], 20_001..30_000);
     let options = SpawnOptions {
         place: PidNamespaceMode::Namespace,
         ..SpawnOptions::default()
@@ -164,7 +172,7 @@ fn a_taken_pid_is_restored_in_a_namespace() {
     require_root();
     let own = std::process::id();
     let mut image = image(own);
-    add_threads(&mut image, [own + 1, own + 7].into_iter());
+    add_threads(&mut image.processes[0], [own + 1, own + 7].into_iter());
     let host = SpawnOptions {
         place: PidNamespaceMode::Host,
         ..SpawnOptions::default()
@@ -235,9 +243,9 @@ fn a_thread_becomes_its_user() {
     require_root();
     let pid = free_pid(2);
     let mut image = image(pid);
-    add_threads(&mut image, [pid + 1].into_iter());
+    add_threads(&mut image.processes[0], [pid + 1].into_iter());
     let (_, bounding) = process::own_capabilities();
-    let own = image.threads[0]
+    let own = image.processes[0].threads[0]
         .credentials
         .as_mut()
         .expect("made with them");
@@ -260,19 +268,19 @@ fn a_thread_becomes_its_user() {
     own.credentials.ambient.set(1 << 10);
     own.credentials.bounding.set(bounding & !(1 << 21));
     own.credentials.securebits.set(1 << 4);
-    image.threads[1]
+    image.processes[0].threads[1]
         .thread
         .flags
         .set(pmig_wire::thread::NO_NEW_PRIVS);
-    image.threads[1].thread.nice.set(5);
-    image.threads[1].thread.timer_slack.set(77_000);
-    image.process.dumpable = 1;
-    image.process.oom_score_adj.set(17);
-    image.process.coredump_filter.set(0x13);
-    image.limits.limits[libc::RLIMIT_CORE as usize]
+    image.processes[0].threads[1].thread.nice.set(5);
+    image.processes[0].threads[1].thread.timer_slack.set(77_000);
+    image.processes[0].process.dumpable = 1;
+    image.processes[0].process.oom_score_adj.set(17);
+    image.processes[0].process.coredump_filter.set(0x13);
+    image.processes[0].limits.limits[libc::RLIMIT_CORE as usize]
         .current
         .set(0);
-    image.limits.limits[libc::RLIMIT_NOFILE as usize]
+    image.processes[0].limits.limits[libc::RLIMIT_NOFILE as usize]
         .current
         .set(100);
     // A file that only the user may read, opened in the user's name.
@@ -281,7 +289,7 @@ fn a_thread_becomes_its_user() {
     fs::write(&path, b"x").expect("write");
     std::os::unix::fs::chown(&path, Some(1234), Some(2345)).expect("chown");
     let file = add_file(&mut image, FileKind::Regular, &path, open::READ);
-    add_descriptor(&mut image, 3, file, 0);
+    add_descriptor(&mut image.processes[0], 3, file, 0);
 
     let mut vessel = vessel(&image, &SpawnOptions::default());
     vessel.build(&image).expect("build");
@@ -509,8 +517,8 @@ fn a_child_of_an_heir_has_its_own_memory() {
     let first = free_pid(4);
     let rw = vma::READ | vma::WRITE | vma::MAY_WRITE;
     let mut tree = image(first);
-    add_vma(&mut tree, 0x40_0000, 16, rw);
-    add_vma(&mut tree, 0x50_0000, 16, rw);
+    add_vma(&mut tree.processes[0], 0x40_0000, 16, rw);
+    add_vma(&mut tree.processes[0], 0x50_0000, 16, rw);
     for (pid, parent) in [(first + 1, first), (first + 2, first + 1)] {
         let mut child = image(pid).processes.remove(0);
         child.process.parent_pid.set(parent);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests files that are opened from the survey, and change on either host before the freeze.
 
+use crate::fixtures::*;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::View;
 use crate::image::tree::Tree;
@@ -30,7 +31,7 @@ fn holding(pid: u32, directory: &Path, files: &[(u32, &str, u64)]) -> Tree {
         let path = directory.join(name);
         let id = add_file(&mut tree, FileKind::Regular, &path, open::READ);
         tree.files[index].file.position.set(*position);
-        add_descriptor(&mut tree, *fd, id, 0);
+        add_descriptor(&mut tree.processes[0], *fd, id, 0);
     }
     tree
 }
@@ -74,7 +75,7 @@ fn unchanged_files_are_kept_and_the_others_reopened() {
             |name: &str, text| fs::write(directory.path().join(name), text).expect("written");
         let tree = |files: &[_]| {
             let mut tree = holding(pid, directory.path(), files);
-            add_threads(&mut tree, pid + 1..pid + 1 + threads);
+            add_threads(&mut tree.processes[0], pid + 1..pid + 1 + threads);
             tree
         };
         for name in ["read", "rewound", "grown", "closed", "early", "new"] {
@@ -162,7 +163,7 @@ fn a_failure_at_each_step_leaves_no_process() {
     for steps in 0..4 {
         let pid = free_pid(3);
         let mut tree = holding(pid, directory.path(), &[(3, "input", 0)]);
-        add_threads(&mut tree, pid + 1..pid + 3);
+        add_threads(&mut tree.processes[0], pid + 1..pid + 3);
         let mut vessel = vessel(&tree, &SpawnOptions::default());
         let helper = process::pidfd_open(vessel.0.first()).expect("alive");
         let mut step = |number| match number {
@@ -192,10 +193,10 @@ fn the_freeze_builds_what_a_prebuild_has_failed_to() {
     let (pid, directory) = (free_pid(3), directory());
     fs::write(directory.path().join("input"), "input").expect("written");
     let mut tree = holding(pid, directory.path(), &[(3, "input", 2)]);
-    add_threads(&mut tree, pid + 1..pid + 3);
+    add_threads(&mut tree.processes[0], pid + 1..pid + 3);
     let mut survey = tree.clone();
     // It is above any `pid_max`.
-    add_threads(&mut survey, [i32::MAX as u32].into_iter());
+    add_threads(&mut survey.processes[0], [i32::MAX as u32].into_iter());
     let mut vessel = vessel(&tree, &SpawnOptions::default());
     vessel.0.preopen(&survey).expect("preopened");
     vessel

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests io_uring instances in real vessels, except for the state that the module restores.
 
+use crate::fixtures::*;
 use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
 use crate::restorer::testing::*;
@@ -27,7 +28,7 @@ const READ_WRITE: u64 = vma::READ | vma::WRITE | vma::MAY_WRITE;
 fn add_ring(tree: &mut Tree, fd: u32, setup: u32) -> &mut RingImage {
     let flags = open::READ | open::WRITE;
     let id = add_file(tree, FileKind::IoUring, Path::new(""), flags);
-    add_descriptor(tree, fd, id, 0);
+    add_descriptor(&mut tree.processes[0], fd, id, 0);
     let mut ring = Ring::new_zeroed();
     ring.file.set(id);
     ring.setup.set(setup);
@@ -58,7 +59,7 @@ fn rings_belong_to_their_process() {
     require_root();
     let pid = free_pid(1);
     let mut tree = image(pid);
-    add_vma(&mut tree, 0x40_0000, 16, READ_WRITE);
+    add_vma(&mut tree.processes[0], 0x40_0000, 16, READ_WRITE);
     add_ring(&mut tree, 3, setup::SQPOLL).poller = poller(77);
     add_ring(&mut tree, 4, setup::SQPOLL).poller = poller(77);
     add_ring(&mut tree, 5, setup::SQPOLL).poller = poller(78);
@@ -83,7 +84,7 @@ fn rings_belong_to_their_process() {
         (0x7200_0000, ids[0], 0x1000_0000),
         (0x7300_0000, ids[4], 0x8009_0000),
     ] {
-        let one = add_vma(&mut tree, start, 1, flags);
+        let one = add_vma(&mut tree.processes[0], start, 1, flags);
         one.file.set(id);
         one.offset.set(offset);
     }

@@ -2,6 +2,7 @@
 //! Tests unshared and shared `files_struct` and `fs_struct`. The module is not loaded, so only the records for it are
 //! checked.
 
+use crate::fixtures::*;
 use crate::image::fdtable::UnsharedThread;
 use crate::image::tree::Tree;
 use crate::restorer::testing::*;
@@ -65,7 +66,7 @@ fn add_unshared(
         descriptor.file.set(file);
         own.push(descriptor);
     }
-    tree.apart.push(UnsharedThread {
+    tree.processes[0].apart.push(UnsharedThread {
         apart,
         descriptors: own,
         locks: Vec::new(),
@@ -78,7 +79,7 @@ fn threads_have_tables_of_their_own() {
     require_root();
     let pid = free_pid(6);
     let mut tree = image(pid);
-    add_threads(&mut tree, pid + 1..pid + 6);
+    add_threads(&mut tree.processes[0], pid + 1..pid + 6);
     let directory = directory();
     let read = open::READ;
     let mut files = Vec::new();
@@ -93,7 +94,7 @@ fn threads_have_tables_of_their_own() {
     let [common, own, other] = files[..] else {
         panic!("three files");
     };
-    add_descriptor(&mut tree, 3, common, 0);
+    add_descriptor(&mut tree.processes[0], 3, common, 0);
     // `a` has its own files, `b` shares them and has its own fs, `c` shares that fs, and `d` has both of its own.
     let [a, b, c, d, e] = [1, 2, 3, 4, 5].map(|index| pid + index);
     for (thread, file) in [
@@ -128,7 +129,7 @@ fn processes_share_with_others_than_their_parents() {
     let mut tree = image(pid);
     let null = Path::new("/dev/null");
     let null = add_file(&mut tree, FileKind::MemoryDevice, null, open::READ);
-    add_descriptor(&mut tree, 5, null, 0);
+    add_descriptor(&mut tree.processes[0], 5, null, 0);
     // A grandchild shares with the root, and two other children share with each other.
     for (child, parent, shares) in [
         (pid + 1, pid, 0),

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the ptys of real vessels.
 
+use crate::codec::tree::TreeCodec;
+use crate::fixtures::*;
+use crate::image::tree::Tree;
 use crate::image::tty::TerminalBytes;
 use crate::restorer::testing::*;
-use crate::restorer::*;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
@@ -33,7 +35,7 @@ fn tree(pid: u32, index: u32) -> Tree {
     let slave = format!("/dev/pts/{index}");
     for (fd, path) in [(3, "/dev/ptmx"), (4, slave.as_str()), (5, "/dev/tty")] {
         let file = add_file(&mut tree, FileKind::Terminal, Path::new(path), both);
-        add_descriptor(&mut tree, fd, file, 0);
+        add_descriptor(&mut tree.processes[0], fd, file, 0);
         tree.terminal_files.push(TerminalFile {
             file: file.into(),
             pair: 1.into(),

@@ -2,21 +2,10 @@
 //! Separates the restore helper from a first vessel that becomes one of the processes: an init, or a recalled deputy.
 
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::clone::share;
 use crate::vessels::clone::CloneParams;
 use crate::vessels::clone_flags;
-use crate::vessels::syscall_list::args;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
-
-impl Vessel {
-    /// Gives the first vessel its own `fs_struct`. It then has what the others inherit from the restore helper.
-    pub(super) fn leave_restore_helper(&self) -> Result<(), VesselError> {
-        let what = "unshare from the restore helper";
-        self.call(what, libc::SYS_unshare, args![share::DIRECTORIES])
-            .map(drop)
-    }
-}
 
 impl TreeRestorer {
     /// Returns whether the restore helper is still the init of the PID namespace.

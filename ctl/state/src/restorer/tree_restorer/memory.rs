@@ -5,6 +5,7 @@ use crate::image::tree::Tree;
 use crate::registry::stage;
 use crate::resources::mm;
 use crate::restorer::prebuild::mappings;
+use crate::restorer::process;
 use crate::restorer::tree_restorer::are_independent;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::fork_planner::model::Step;
@@ -56,7 +57,14 @@ impl TreeRestorer {
             let premapped = prebuilt.mappings.get(&image.host_pid());
             let premapped = premapped.map(|vmas| mappings::kept(vmas, &prebuilt.file_ids, image));
             let staged = staged_vmas.get(&index).map_or(&[][..], Vec::as_slice);
-            vessel.fill(tree, image, store, staged, premapped.unwrap_or_default())
+            process::fill(
+                vessel,
+                tree,
+                image,
+                store,
+                staged,
+                premapped.unwrap_or_default(),
+            )
         })
     }
 

@@ -33,6 +33,7 @@ use crate::registry::stage;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
 use crate::resources::namespaces::users::PreparedUserNamespace;
+use crate::restorer;
 use crate::restorer::open_files;
 use crate::restorer::prebuild::forks;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
@@ -378,11 +379,11 @@ impl TreeRestorer {
         stage!(RestorePrivileged).try_for_each(|run| run(tree, &mut self.context()))?;
         if are_independent(tree, &self.needs) {
             self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
-                vessel.finish(tree, index)
+                restorer::process::finish(vessel, tree, index)
             })?;
         } else {
             for (index, image) in tree.processes.iter().enumerate() {
-                self.node(index)?.finish(tree, index)?;
+                restorer::process::finish(self.node(index)?, tree, index)?;
                 // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
                 if let Some(vessel) = self.nodes.get_mut(&index) {
                     vessel.end_leader(image)?;

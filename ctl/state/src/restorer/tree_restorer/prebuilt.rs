@@ -11,6 +11,7 @@ use crate::restorer::prebuild::files::PreopenedFiles;
 use crate::restorer::prebuild::forks;
 use crate::restorer::prebuild::forks::Fork;
 use crate::restorer::prebuild::mappings;
+use crate::restorer::process;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::clone::share;
 use crate::vessels::clone::CloneParams;
@@ -182,7 +183,7 @@ impl TreeRestorer {
                 Err(error) => failure = Some(error),
             }
             if let Some(one) = self.prebuilt.vessels.get_mut(&image.pid()) {
-                one.vessel.preset(image)?;
+                process::preset(&mut one.vessel, image)?;
             }
         }
         if let Some(error) = failure {
@@ -375,6 +376,7 @@ impl TreeRestorer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::*;
     use crate::restorer::testing::*;
     use crate::vessels::spawn_options::SpawnOptions;
 
@@ -386,8 +388,13 @@ mod tests {
         let mut tree = image(pid);
         let mut restorer = vessel(&tree, &SpawnOptions::default()).0;
         let (vessel, taken) = (&mut restorer.restore_helper, std::process::id());
-        add_threads(&mut tree, [pid + 1, taken, pid + 2].into_iter());
-        let error = vessel.make_threads(&tree, &tree).expect_err("taken");
+        add_threads(
+            &mut tree.processes[0],
+            [pid + 1, taken, pid + 2].into_iter(),
+        );
+        let error = vessel
+            .make_threads(&tree, &tree.processes[0])
+            .expect_err("taken");
         assert!(matches!(error, VesselError::PidTaken { tid } if tid == taken));
         assert_eq!(status(vessel.pid(), "Threads:"), "2");
         vessel.retain_threads(&HashSet::new()).expect("ended");
@@ -400,7 +407,7 @@ mod tests {
         require_root();
         let pid = free_pid(3);
         let mut tree = image(pid);
-        add_threads(&mut tree, pid + 1..pid + 3);
+        add_threads(&mut tree.processes[0], pid + 1..pid + 3);
         // It is a race with the last thread's exit.
         for round in 0..300 {
             let mut restorer = vessel(&tree, &SpawnOptions::default()).0;

@@ -7,6 +7,7 @@ use crate::registry::stage;
 use crate::resources::fdtable;
 use crate::resources::locks;
 use crate::resources::mempolicy;
+use crate::restorer::process;
 use crate::restorer::tree_restorer::Sharing;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::fork_planner::model::PlanProcess;
@@ -104,7 +105,7 @@ impl TreeRestorer {
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         stage!(RestoreSessions).try_for_each(|run| run(tree, &mut self.context()))?;
         self.for_each(tree, 0..alive, |vessel, index| {
-            vessel.change_directories(tree, index, &self.store)
+            process::change_directories(vessel, tree, index, &self.store)
         })?;
         stage!(RestoreLateFiles).try_for_each(|run| run(tree, &mut self.context()))?;
         for index in alive..alive + tree.zombies.len() {

@@ -3,6 +3,7 @@
 //!
 //! The server takes no part in this, so it may be of any release: procfs shows its locks.
 
+use crate::image::homefs::ClaimedLock;
 use crate::image::tree::Tree;
 use crate::resources::homefs::locks::file::has_local_locks;
 use crate::resources::homefs::locks::file::unlock;
@@ -58,18 +59,6 @@ impl ServerFile {
         }
     }
 }
-
-/// A lock that the module restores instead of a vessel.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Claim {
-    /// The index of its process, or `None` if only a mapping keeps its open file.
-    process: Option<usize>,
-    inode: Inode,
-    lock: FileLock,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Claims(Vec<Claim>);
 
 fn is_flock(lock: &FileLock) -> bool {
     lock.kind.get() == LockKind::Whole as u32
@@ -158,7 +147,7 @@ pub fn claim(tree: &mut Tree, server: u32) -> io::Result<Vec<ServerFile>> {
                     lock.file.get(),
                     lock.kind.get(),
                 ));
-                tree.parts.get_mut::<Claims>().0.push(Claim {
+                tree.claimed_locks.push(ClaimedLock {
                     process,
                     inode,
                     lock,
@@ -184,11 +173,12 @@ pub fn claim(tree: &mut Tree, server: u32) -> io::Result<Vec<ServerFile>> {
 
 /// Gives the vessels `pids`, which are frozen in `session`, the locks that [`claim`] has left.
 pub fn restore(tree: &Tree, pids: &[u32], kernel: &mut dyn Kernel, session: u32) -> io::Result<()> {
-    let Some(Claims(claims)) = tree.parts.get() else {
+    let claims = &tree.claimed_locks;
+    if claims.is_empty() {
         return Ok(());
-    };
+    }
     let uses = tree.uses();
-    let find = |claim: &Claim| {
+    let find = |claim: &ClaimedLock| {
         let id = claim.lock.file.get();
         let Some(index) = claim.process else {
             let (index, vma) = uses.vmas(id).first()?;

@@ -28,7 +28,7 @@ pub(crate) fn refusals(tree: &Tree) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tests::file;
+    use crate::fixtures::file;
     use crate::image::process::Image;
     use pmig_wire::file::FileKind;
     use pmig_wire::file::FileLock;

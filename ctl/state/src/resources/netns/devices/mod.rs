@@ -5,7 +5,7 @@ mod restore;
 
 pub(crate) use restore::*;
 
-use crate::engine::cause::Cause;
+use crate::image::cause::Cause;
 use libc::RTM_GETNSID;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;

@@ -611,7 +611,6 @@ fn printable(name: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::file_rules::FileRules;
     use crate::image::file_rules::Ownership;
     use crate::image::file_rules::RuntimeFile;
 
@@ -627,7 +626,7 @@ mod tests {
     #[test]
     fn only_a_socket_in_a_runtime_directory_has_a_gap() {
         let mut tree = Tree::default();
-        tree.parts.get_mut::<FileRules>().runtime.push(RuntimeFile {
+        tree.file_rules.runtime.push(RuntimeFile {
             path: b"/run/db".to_vec(),
             ownership: Ownership {
                 uid: 0,

@@ -4,6 +4,7 @@
 //! The peer knows only the address that the host's NAT has given the connection. A new socket on that address continues it in
 //! `TCP_REPAIR` mode, and a conntrack entry without NAT replaces the old one.
 
+use crate::resources::inet::conntrack;
 use crate::resources::inet::conntrack::plain;
 use crate::undo_log::network::NatMapping;
 use libc::SOL_SOCKET;
@@ -186,13 +187,13 @@ fn end_translation(outside: SocketAddr, peer: SocketAddr) -> io::Result<()> {
     };
     setns::outside(|| {
         for _ in 1..ATTEMPTS {
-            match identity.make() {
+            match conntrack::make(&identity) {
                 // A packet has made an entry since the old one was deleted.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 result => return result,
             }
         }
-        identity.make()
+        conntrack::make(&identity)
     })
 }
 

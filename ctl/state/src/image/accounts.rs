@@ -9,19 +9,21 @@ use std::fmt;
 /// A UID or GID of the initial user namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Id {
+pub enum Id {
+    /// A UID.
     User(u32),
+    /// A GID.
     Group(u32),
 }
 
 impl Id {
-    pub(super) fn number(self) -> u32 {
+    pub(crate) fn number(self) -> u32 {
         let (Self::User(number) | Self::Group(number)) = self;
         number
     }
 
     /// Returns the ID of the same type that has `number`.
-    pub(super) fn with(self, number: u32) -> Self {
+    pub(crate) fn with(self, number: u32) -> Self {
         match self {
             Self::User(_) => Self::User(number),
             Self::Group(_) => Self::Group(number),
@@ -39,5 +41,4 @@ impl fmt::Display for Id {
 }
 
 /// The name of each ID on the source, if it has one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Accounts(pub(super) BTreeMap<Id, Option<String>>);
+pub type Accounts = BTreeMap<Id, Option<String>>;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The credentials with which the agent inspects and changes the files of a tree.
 
-use crate::error;
-use crate::error::CaptureError;
+use crate::image::error;
+use crate::image::error::CaptureError;
 use crate::image::tree::Tree;
 use crate::user::User;
 use pmig_sys::credentials::CredentialsGuard;

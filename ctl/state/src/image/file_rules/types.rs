@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of file rules. These types cross the wire as JSON.
 
-use crate::image::tree::Tree;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -144,42 +143,4 @@ impl FileRules {
             (_, rule) => drop(self.by_file.insert(id, rule)),
         }
     }
-}
-
-/// Returns the rule for open file `id`.
-pub(crate) fn rule(tree: &Tree, id: u32) -> Option<&Rule> {
-    tree.parts.get::<FileRules>()?.by_file.get(&id)
-}
-
-pub(crate) fn fingerprint(tree: &Tree, id: u32) -> Option<&Fingerprint> {
-    match rule(tree, id)? {
-        Rule::Contents(fingerprint) | Rule::ContentsAmongLogs(fingerprint) => Some(fingerprint),
-        _ => None,
-    }
-}
-
-pub(crate) fn is_log(tree: &Tree, id: u32) -> bool {
-    matches!(rule(tree, id), Some(Rule::Log { .. }))
-}
-
-pub(crate) fn is_among_logs(tree: &Tree, id: u32) -> bool {
-    matches!(
-        rule(tree, id),
-        Some(Rule::DataAmongLogs | Rule::ContentsAmongLogs(_))
-    )
-}
-
-/// Returns whether open file `id` is never copied.
-pub(crate) fn stays(tree: &Tree, id: u32) -> bool {
-    matches!(rule(tree, id), Some(Rule::Log { .. } | Rule::HostCache)) || is_among_logs(tree, id)
-}
-
-pub(crate) fn runtime_files(tree: &Tree) -> &[RuntimeFile] {
-    tree.parts
-        .get::<FileRules>()
-        .map_or(&[], |rules| &rules.runtime)
-}
-
-pub(crate) fn runtime_file<'a>(tree: &'a Tree, path: &[u8]) -> Option<&'a RuntimeFile> {
-    runtime_files(tree).iter().find(|file| file.path == path)
 }

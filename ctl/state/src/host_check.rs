@@ -13,13 +13,19 @@ use pmig_core::obstacle::destination;
 use pmig_host::report::Finding;
 use pmig_host::report::Report;
 
-/// See [`crate::restorer::check`].
-pub(crate) fn check(
-    tree: &Tree,
-    mode: CaptureMode,
-    resident: u64,
-    survey: Option<&Tree>,
-) -> Vec<Finding> {
+/// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
+/// source in bytes, or 0 if unknown.
+pub fn check(tree: &Tree, capture_mode: CaptureMode, resident: u64) -> Vec<Finding> {
+    obstacles(tree, capture_mode, resident, None)
+}
+
+/// Like [`check()`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
+/// when they are opened.
+pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
+    obstacles(tree, CaptureMode::Frozen, resident, Some(survey))
+}
+
+fn obstacles(tree: &Tree, mode: CaptureMode, resident: u64, survey: Option<&Tree>) -> Vec<Finding> {
     let mut check = Check {
         mode,
         resident,

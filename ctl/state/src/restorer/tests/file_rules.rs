@@ -1,21 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Each test describes files of its own process, and then changes them to what a destination would have.
 
-use super::*;
+use crate::codec::tree::TreeCodec;
 use crate::engine::resource::Leftover;
 use crate::files::digests;
 use crate::files::manifest;
+use crate::fixtures;
+use crate::host_check;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::capture_mode::CaptureMode::Frozen;
 use crate::image::capture_mode::CaptureMode::Running;
-use crate::image::data;
 use crate::image::file_rules::fingerprint;
 use crate::image::file_rules::rule;
 use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Rule;
 use crate::image::mounts::MountPoint;
 use crate::image::tree::Tree;
-use crate::restorer;
+use crate::resources::file_rules::capture;
+use crate::resources::file_rules::create;
+use crate::resources::file_rules::listing;
+use crate::resources::file_rules::runtime_files;
+use crate::resources::file_rules::shared_memory;
 use crate::restorer::testing;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::workload::DataItem;
@@ -45,29 +50,26 @@ fn workload(pid: u32, data: &[&Path]) -> Tree {
         seen_at: vec![path.into()],
         ..DataItem::default()
     };
-    let mut tree = testing::image(pid);
+    let mut tree = fixtures::image(pid);
     let items = data.iter().map(item).collect();
-    data::set_workload(
-        &mut tree,
-        Some(Workload {
-            items,
-            ..Workload::default()
-        }),
-    );
+    tree.workload = Some(Workload {
+        items,
+        ..Workload::default()
+    });
     tree
 }
 
 fn hold(tree: &mut Tree, kind: FileKind, path: &Path, flags: u32) -> TestResult<File> {
     let file = File::open(path)?;
-    let id = testing::add_file(tree, kind, path, flags);
-    testing::add_descriptor(tree, file.as_raw_fd() as u32, id, 0);
+    let id = fixtures::add_file(tree, kind, path, flags);
+    fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
     Ok(file)
 }
 
 fn refusals(tree: &Tree, mode: CaptureMode, survey: Option<&Tree>) -> Vec<String> {
     let found = survey.map_or_else(
-        || restorer::check(tree, mode, 0),
-        |survey| restorer::check_again(tree, survey, 0),
+        || host_check::check(tree, mode, 0),
+        |survey| host_check::check_again(tree, survey, 0),
     );
     let codes = found.into_iter().map(|finding| finding.code.to_string());
     codes
@@ -78,9 +80,9 @@ fn refusals(tree: &Tree, mode: CaptureMode, survey: Option<&Tree>) -> Vec<String
 /// Describes a workload that has written `text` to `path`, and sees the host's logs at `logs`.
 fn logger(logs: &Path, path: &Path, text: &str, flags: u32) -> TestResult<Tree> {
     fs::write(path, text)?;
-    let mut tree = workload(testing::free_pid(1), &[]);
-    let id = testing::add_file(&mut tree, FileKind::Regular, path, open::WRITE | flags);
-    testing::add_descriptor(&mut tree, 3, id, 0);
+    let mut tree = workload(fixtures::free_pid(1), &[]);
+    let id = fixtures::add_file(&mut tree, FileKind::Regular, path, open::WRITE | flags);
+    fixtures::add_descriptor(&mut tree.processes[0], 3, id, 0);
     tree.files[0].file.position.set(text.len() as u64);
     tree.mounts.push(MountPoint {
         source: MountSource::Bind,
@@ -107,7 +109,7 @@ fn restore_and_log(tree: &Tree) -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_service_appends_to_the_log_of_the_destination() -> TestResult {
-    let logs = testing::directory();
+    let logs = fixtures::directory();
     let path = logs.path().join("log");
     for flags in [0, open::APPEND, open::APPEND | open::READ] {
         let tree = logger(logs.path(), &path, "source\n", flags)?;
@@ -121,7 +123,7 @@ fn a_service_appends_to_the_log_of_the_destination() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_missing_log_is_created_as_on_the_source() -> TestResult {
-    let logs = testing::directory();
+    let logs = fixtures::directory();
     let (directory, path) = (logs.path().join("web"), logs.path().join("web/log"));
     fs::create_dir(&directory)?;
     fs::write(&path, "")?;
@@ -146,7 +148,7 @@ fn a_missing_log_is_created_as_on_the_source() -> TestResult {
 
 #[test]
 fn a_binlog_and_its_index_are_no_logs() -> TestResult {
-    let logs = testing::directory();
+    let logs = fixtures::directory();
     let path = logs.path().join("mysql-bin");
     for (text, flags) in [("bin\x0f\x01\0\0\0", 0), ("mysql-bin.000001\n", open::READ)] {
         let tree = logger(logs.path(), &path, text, flags)?;
@@ -168,8 +170,7 @@ fn data_among_logs_is_compared_by_its_contents() -> TestResult {
         open::READ | open::WRITE,
     )?;
     let id = tree.files[0].id();
-    tree.parts
-        .get_mut::<FileRules>()
+    tree.file_rules
         .add(id, Rule::DataAmongLogs);
     digests::describe(&mut tree, Running)?;
     let tree = Tree::from_records(&tree.to_records())?;
@@ -198,7 +199,7 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
         manifest::describe(&mut tree, CopyMode::Update, Running)?;
         // As after a survey that has spent its budget, and with the ctime of another host.
         let (id, unread) = (tree.files[0].id(), Rule::Contents(Default::default()));
-        tree.parts.get_mut::<FileRules>().add(id, unread);
+        tree.file_rules.add(id, unread);
         let found = restorer::check(&tree, Running, 0);
         let found = found
             .iter()
@@ -220,7 +221,7 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
 
 #[test]
 fn data_is_checked_after_the_freeze_by_its_size() -> TestResult {
-    let data = testing::directory();
+    let data = fixtures::directory();
     let path = data.path().join("table");
     fs::write(&path, "rows")?;
     let mut tree = workload(std::process::id(), &[data.path()]);
@@ -237,7 +238,7 @@ fn content_decides_about_a_file_with_another_mtime() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let path = directory.path().join("input");
     fs::write(&path, "same")?;
-    let mut tree = testing::image(std::process::id());
+    let mut tree = fixtures::image(std::process::id());
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
     tree.files[0].file.mtime_seconds.set(1);
     assert_eq!(refusals(&tree, Running, None), ["file-differs"]);
@@ -270,7 +271,7 @@ fn equal_size_and_mtime_do_not_make_the_same_file() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        testing::image(std::process::id()),
+        fixtures::image(std::process::id()),
     );
     unpack(&path, "1.0.1", 5)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -299,7 +300,7 @@ fn a_file_that_was_not_read_is_trusted_only_as_the_same_inode() -> TestResult {
     ] {
         let (path, mut tree) = (
             directory.path().join("input"),
-            testing::image(std::process::id()),
+            fixtures::image(std::process::id()),
         );
         let earlier = tree.clone();
         unpack(&path, "", 2 << 30)?;
@@ -321,7 +322,7 @@ fn a_hole_equals_written_zeros() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        testing::image(std::process::id()),
+        fixtures::image(std::process::id()),
     );
     unpack(&path, "head", 300_000)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -342,7 +343,7 @@ fn no_digest_stands_for_a_written_file_on_tmpfs() -> TestResult {
     let directory = tempfile::tempdir_in("/dev/shm")?;
     let (path, mut tree) = (
         directory.path().join("state"),
-        testing::image(std::process::id()),
+        fixtures::image(std::process::id()),
     );
     unpack(&path, "state", 5)?;
     let _file = hold(
@@ -361,7 +362,7 @@ fn a_freeze_reads_no_large_file_but_knows_what_the_survey_has_read() -> TestResu
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        testing::image(std::process::id()),
+        fixtures::image(std::process::id()),
     );
     unpack(&path, "", 17 << 20)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -410,7 +411,7 @@ fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn pid_files_tell_whose_a_directory_is() -> TestResult {
-    let run = testing::directory();
+    let run = fixtures::directory();
     fs::set_permissions(run.path(), fs::Permissions::from_mode(0o755))?;
     for (name, text, expected) in [
         ("secret", "7", false),
@@ -471,7 +472,7 @@ fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
     let (here, there) = (numbered(0..50)?, tempfile::tempdir_in("/var/tmp")?);
     (0..50).try_for_each(|number| fs::write(there.path().join(number.to_string()), ""))?;
     for (from, to) in [(&here, &there), (&there, &here)] {
-        let (tree, _) = after_reading(testing::image(std::process::id()), from.path(), 52)?;
+        let (tree, _) = after_reading(fixtures::image(std::process::id()), from.path(), 52)?;
         assert_eq!(rule(&tree, 1), Some(&Rule::Listed));
         let (to, position) = (File::open(to)?, tree.files[0].file.position.get());
         let end = listing::locate(&to, &Rule::Listed, position)?.ok_or("no position")?;
@@ -483,13 +484,13 @@ fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
 #[test]
 fn a_bare_position_of_a_checkpoint_holds_only_in_its_own_directory() -> TestResult {
     let (saved, other) = (numbered(0..50)?, numbered((0..50).rev())?);
-    let (mut tree, _) = after_reading(testing::image(std::process::id()), saved.path(), 20)?;
+    let (mut tree, _) = after_reading(fixtures::image(std::process::id()), saved.path(), 20)?;
     let mut is_refused = |directory: &Path, position: Option<u64>| {
-        *tree.parts.get_mut() = FileRules::default();
+        tree.file_rules = FileRules::default();
         tree.files[0].path = directory.as_os_str().as_bytes().to_vec();
         position.inspect(|position| tree.files[0].file.position.set(*position));
         listing::add_missing_rules(&mut tree);
-        restorer::check(&tree, Running, 0)
+        host_check::check(&tree, Running, 0)
             .iter()
             .any(|found| found.code == "directory-order")
     };
@@ -503,7 +504,7 @@ fn a_bare_position_of_a_checkpoint_holds_only_in_its_own_directory() -> TestResu
 #[test]
 fn a_listing_whose_order_will_change_is_refused() -> TestResult {
     let (data, pid) = (numbered(0..50)?, std::process::id());
-    let mut checkpoint = testing::image(pid);
+    let mut checkpoint = fixtures::image(pid);
     checkpoint.copied.is_checkpoint = true;
     checkpoint.copied.roots.push(crate::image::trees::Root {
         path: data.path().as_os_str().as_bytes().to_vec(),
@@ -511,7 +512,7 @@ fn a_listing_whose_order_will_change_is_refused() -> TestResult {
         is_shared: false,
     });
     for tree in [
-        testing::image(pid),
+        fixtures::image(pid),
         workload(pid, &[data.path()]),
         checkpoint,
     ] {
@@ -527,7 +528,7 @@ fn a_listing_whose_order_will_change_is_refused() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
-    let (saved, mut tree) = (numbered(0..5000)?, testing::image(std::process::id()));
+    let (saved, mut tree) = (numbered(0..5000)?, fixtures::image(std::process::id()));
     tree.copied.is_checkpoint = true;
     let (tree, unread) = after_reading(tree, saved.path(), 2500)?;
     assert_eq!(codes(listing::refusals(&tree, false)), [""; 0]);
@@ -535,10 +536,10 @@ fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
         codes(listing::refusals(&tree, true)),
         ["directory-half-read"]
     );
-    let mut restored = testing::image(testing::free_pid(1));
-    *restored.parts.get_mut() = FileRules::clone(tree.parts.get().ok_or("no rules")?);
+    let mut restored = fixtures::image(fixtures::free_pid(1));
+    restored.file_rules = tree.file_rules.clone();
     restored.files = tree.files.clone();
-    testing::add_descriptor(&mut restored, 7, 1, 0);
+    fixtures::add_descriptor(&mut restored.processes[0], 7, 1, 0);
     let decoded = Tree::from_records(&restored.to_records())?;
     assert_eq!(rule(&decoded, 1), rule(&tree, 1));
 
@@ -547,7 +548,7 @@ fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
     (5000..5100).try_for_each(|number| fs::remove_file(shifted.path().join(number.to_string())))?;
     restored.files[0].path = shifted.path().as_os_str().as_bytes().to_vec();
     let is_refused = |tree: &Tree| {
-        let found = restorer::check(tree, Frozen, 0);
+        let found = host_check::check(tree, Frozen, 0);
         found.iter().any(|one| one.code == "directory-order")
     };
     assert!(!is_refused(&restored));
@@ -569,12 +570,12 @@ fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestResult {
-    let (run, pid) = (testing::directory(), std::process::id());
+    let (run, pid) = (fixtures::directory(), std::process::id());
     let at = |name: &str| run.path().join(name);
     fs::create_dir_all(at("unit/empty"))?;
     fs::create_dir(at("shared"))?;
     fs::write(at("unit/state"), "state")?;
-    let alternatives = testing::directory();
+    let alternatives = fixtures::directory();
     let detour = alternatives.path().join("alias");
     std::os::unix::fs::symlink(at("unit/state"), &detour)?;
     std::os::unix::fs::symlink(&detour, at("unit/alias"))?;
@@ -613,7 +614,7 @@ fn a_runtime_file_replaces_a_stale_one_unless_it_is_contested() -> TestResult {
             &[].into(),
             Running,
         )?;
-        for file in &mut tree.parts.get_mut::<FileRules>().runtime {
+        for file in &mut tree.file_rules.runtime {
             file.is_contested = is_contested;
         }
         manifest::describe(&mut tree, CopyMode::Memory, Running)?;

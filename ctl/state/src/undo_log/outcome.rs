@@ -1,27 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Completes or undoes the changes that an undo log names.
+//! Completes or undoes the changes that a log names. The caller's function `resources` does the part of the resources.
 
-use crate::registry::stage;
 use crate::undo_log::files::DirectoryChanges;
 use crate::undo_log::UndoLog;
 use pmig_runtime::runtime::Event;
 
-/// Removes what an earlier agent left behind when it died during a migration.
-pub fn clean_up() {
-    stage!(UndoRecover).for_each(|run| run());
-}
-
 impl UndoLog {
     /// Hands the processes to their supervisor, syncs the renames, and clears the log.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle_with(&mut self, resources: fn(&mut Self)) {
         self.drop_backups();
         self.notify(Event::Settled);
-        stage!(UndoSettle).for_each(|run| run(self));
+        resources(self);
         self.settle_files();
     }
 
-    /// Like [`UndoLog::discard`], for a caller outside the tree's mount namespace after the processes are gone.
-    pub fn discard_outside(&mut self) {
+    /// Like [`UndoLog::discard_with`], for a caller outside the tree's mount namespace after the processes are gone.
+    pub(crate) fn discard_outside_with(&mut self, resources: fn(&mut Self)) {
         self.notify(Event::Orphaned);
         // A log that has outlasted its removal, or its journal entry, must not take the files of a job that has run.
         if self.has_other_root || !self.is_unsettled() {
@@ -32,12 +26,12 @@ impl UndoLog {
             self.entries.clear();
             self.directories.clear();
         }
-        self.discard();
+        self.discard_with(resources);
     }
 
     /// Undoes the migration: puts replaced files back, removes staged files, directories and received addresses, and stops the waiting service.
-    pub fn discard(&mut self) {
-        stage!(UndoDiscard).for_each(|run| run(self));
+    pub(crate) fn discard_with(&mut self, resources: fn(&mut Self)) {
+        resources(self);
         self.notify(Event::Discarded);
         self.discard_files();
     }

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Links real sockets of this process, described as the module would, and restores them in real vessels.
 
-use super::capture::link;
-use super::census::FrozenGroup;
+use crate::codec::tree::TreeCodec;
 use crate::engine::rendezvous::Participant;
+use crate::fixtures::*;
 use crate::image::capture_mode::CaptureMode;
-use crate::image::data;
 use crate::image::inet::to_wire;
 use crate::image::inet::InetSocketImage;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixQueuedMessage;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::inet::capture::stranded_sockets;
+use crate::resources::siblings::capture::link;
+use crate::resources::siblings::census::FrozenGroup;
 use crate::restorer::testing::*;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
@@ -53,14 +54,11 @@ fn members(test: &str) -> [Tree; 2] {
     group.clone().map(|Member { name, .. }| {
         let mut tree = image(free_pid(1));
         tree.processes[0].namespaces = HostNamespaces::own().into();
-        data::set_workload(
-            &mut tree,
-            Some(Workload {
-                name,
-                group: group.to_vec(),
-                ..Workload::default()
-            }),
-        );
+        tree.workload = Some(Workload {
+            name,
+            group: group.to_vec(),
+            ..Workload::default()
+        });
         tree
     })
 }
@@ -82,7 +80,7 @@ fn add_socket(tree: &mut Tree, socket: impl AsFd) -> u32 {
         .file
         .inode
         .set(fstat(socket).expect("fstat").st_ino);
-    add_descriptor(tree, id, id, 0);
+    add_descriptor(&mut tree.processes[0], id, id, 0);
     id
 }
 
