@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Streams of pages, plain or compressed, and their headers as the module checks them.
+//! Streams of pages, and their headers as the module checks them.
 #![no_main]
 
 use pmig_core::validate;

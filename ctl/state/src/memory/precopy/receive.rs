@@ -9,14 +9,12 @@ use nix::sys::sendfile::sendfile64;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_host::error::VesselError;
-use pmig_net::transport::compression::unpack;
 use pmig_sys::memory;
 use pmig_sys::procfs::system::available_memory;
 use pmig_sys::sync::lock;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::MAX_PAGES;
-use pmig_wire::pages::PACKED_MAGIC;
 use pmig_wire::pages::PAGE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::collections::hash_map::Entry;
@@ -251,40 +249,20 @@ impl PrecopyReceiver {
     /// Receives one stream to its end. Returns the number of pages.
     pub fn receive(&self, from: &mut dyn Read) -> io::Result<u64> {
         let mut count = 0;
-        if self.take_frames(from, &mut count)? == PACKED_MAGIC {
-            let mut rest = unpack(from)?;
-            if self.take_frames(&mut rest, &mut count)? != PAGE_MAGIC {
-                return Err(invalid_data("the stream is compressed twice"));
-            }
-            // Only the compression trailer may follow. A peer could send anything here, without end.
-            if rest.read(&mut [0])? != 0 {
-                return Err(invalid_data("trailing data after the last page"));
-            }
-        }
-        Ok(count)
-    }
-
-    /// Receives frames and adds their pages to `count`, up to a header that ends the stream or starts compression.
-    /// Returns the magic number of that header.
-    fn take_frames(&self, from: &mut dyn Read, count: &mut u64) -> io::Result<u32> {
         let mut buffer = vec![0; MAX_FRAME_BYTES as usize];
         let mut current_pid = None;
         loop {
             let mut header = PageHeader::new_zeroed();
             from.read_exact(header.as_mut_bytes())?;
             let (address, pages) = (header.address.get(), header.pages.get());
-            let magic = header.magic.get();
-            if magic == PACKED_MAGIC {
-                return Ok(magic);
-            }
             let length = u64::from(pages) * PAGE_SIZE;
-            let is_known = magic == PAGE_MAGIC && pages <= MAX_PAGES;
+            let is_known = header.magic.get() == PAGE_MAGIC && pages <= MAX_PAGES;
             if !is_known || address.saturating_add(length) > END {
                 return Err(invalid_data("invalid frame header in the stream"));
             }
             if pages == 0 {
                 match u32::try_from(address) {
-                    Ok(0) => return Ok(magic),
+                    Ok(0) => return Ok(count),
                     pid => {
                         current_pid =
                             Some(pid.map_err(|_| invalid_data("invalid PID in the page stream"))?)
@@ -297,8 +275,8 @@ impl PrecopyReceiver {
                 pid.ok_or_else(|| invalid_data("pages without a PID or at an unaligned address"))?;
             let bytes = buffer.get_mut(..length as usize).unwrap_or_default();
             from.read_exact(bytes)?;
-            *count += u64::from(pages);
-            let is_due = *count * PAGE_SIZE % MEMORY_CHECK_INTERVAL < length;
+            count += u64::from(pages);
+            let is_due = count * PAGE_SIZE % MEMORY_CHECK_INTERVAL < length;
             // The stream must be drained even after the store was discarded.
             self.store().take_if(|store| {
                 is_due && !store.fits(self.most) || store.keep(pid, bytes, address).is_err()
