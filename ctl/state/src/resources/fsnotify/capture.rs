@@ -325,6 +325,22 @@ mod tests {
     use super::*;
     use crate::image;
     use std::os::linux::fs::MetadataExt;
+    use std::path::Path;
+
+    /// Runs `test` in a mount namespace of its own, on a directory in which the shell `script` has run.
+    fn with_mounts(
+        script: &str,
+        test: impl FnOnce(&Path) -> std::io::Result<()> + Send,
+    ) -> std::io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        pmig_sys::setns::aside(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-c", script]).current_dir(&directory);
+            assert!(shell.status()?.success());
+            test(directory.path())
+        })
+    }
 
     #[test]
     #[ignore = "needs root"]
@@ -334,16 +350,8 @@ mod tests {
             mount -t overlay none -o lowerdir=lower,upperdir=upper,workdir=work root &&
             mkdir root/layer root/one root/two && touch root/layer/file &&
             mount --bind one root/one && mount --bind two root/two";
-        let directory = tempfile::tempdir()?;
-        pmig_sys::setns::aside(|| {
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
-            let mut shell = std::process::Command::new("sh");
-            assert!(shell
-                .args(["-c", MOUNT])
-                .current_dir(&directory)
-                .status()?
-                .success());
-            let root = directory.path().join("root");
+        with_mounts(MOUNT, |directory| {
+            let root = directory.join("root");
             let paths = [
                 "image",
                 "image/file",
@@ -379,15 +387,7 @@ mod tests {
             mount -t tmpfs none home && mkdir -p own/share/deep home/share && touch own/share/file home/share/other &&
             for layer in own home; do seq -f $layer/$layer%g 20 | xargs touch; done &&
             mount -t overlay none -o lowerdir=own:home,xino=off root";
-        let directory = tempfile::tempdir()?;
-        pmig_sys::setns::aside(|| {
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
-            let mut shell = std::process::Command::new("sh");
-            assert!(shell
-                .args(["-c", MOUNT])
-                .current_dir(&directory)
-                .status()?
-                .success());
+        with_mounts(MOUNT, |directory| {
             // The last two have one inode number.
             for name in [
                 "share",
@@ -397,7 +397,7 @@ mod tests {
                 "own2",
                 "home3",
             ] {
-                let path = directory.path().join("root").join(name);
+                let path = directory.join("root").join(name);
                 let inotify =
                     nix::sys::inotify::Inotify::init(nix::sys::inotify::InitFlags::empty())?;
                 inotify.add_watch(&path, nix::sys::inotify::AddWatchFlags::IN_ATTRIB)?;
