@@ -90,7 +90,7 @@ fn publication(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::testing;
+    use crate::fixtures;
     use pmig_wire::file::open;
     use pmig_wire::file::FileKind;
 
@@ -116,10 +116,10 @@ mod tests {
             ),
         ] {
             fs::write(&program, code)?;
-            let mut tree = testing::image(7);
-            let id = testing::add_file(&mut tree, FileKind::Regular, &program, open::READ);
+            let mut tree = fixtures::image(7);
+            let id = fixtures::add_file(&mut tree, FileKind::Regular, &program, open::READ);
             tree.processes[0].process.executable.set(id);
-            testing::add_file(
+            fixtures::add_file(
                 &mut tree,
                 FileKind::Regular,
                 open_file.as_ref(),
