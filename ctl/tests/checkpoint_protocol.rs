@@ -19,7 +19,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Side;
 use pmig_proto::Target;
-use pmig_state::codec::tree::TreeCodec;
+use pmig_resources::codec::tree::TreeCodec;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::PathBuf;

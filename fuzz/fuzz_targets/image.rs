@@ -2,9 +2,9 @@
 //! Descriptions of processes, as the agent reads them. What is accepted stays the same when it is written and read again.
 #![no_main]
 
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::files::blocks::BlockRequest;
-use pmig_state::image::tree::Tree;
+use pmig_files::blocks::BlockRequest;
+use pmig_image::tree::Tree;
+use pmig_resources::codec::tree::TreeCodec;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 

@@ -3,11 +3,11 @@
 #![no_main]
 
 use pmig_agent::api;
+use pmig_compat::compare;
+use pmig_compat::facts::HostFacts;
 use pmig_net::trust::join;
 use pmig_proto::Body;
 use pmig_proto::Frame;
-use pmig_state::compat::compare;
-use pmig_state::compat::facts::HostFacts;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));
 

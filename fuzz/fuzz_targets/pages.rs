@@ -4,8 +4,8 @@
 
 use pmig_core::validate;
 use pmig_core::validate::Span;
-use pmig_state::memory::precopy::receive::PrecopiedPages;
-use pmig_state::memory::precopy::receive::PrecopyReceiver;
+use pmig_memory::precopy::receive::PrecopiedPages;
+use pmig_memory::precopy::receive::PrecopyReceiver;
 use pmig_wire::pages::PageHeader;
 use zerocopy::FromBytes;
 

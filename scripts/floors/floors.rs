@@ -28,8 +28,10 @@ struct Crate {
 /// The crates, by their directories in the repository.
 static CRATES: LazyLock<BTreeMap<String, Crate>> = LazyLock::new(|| {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let entries = fs::read_dir(repository.join("ctl")).expect("ctl/");
-    let inner = entries.map(|entry| Path::new("ctl").join(entry.expect("an entry").file_name()));
+    let inner = ["ctl", "ctl/state"].into_iter().flat_map(|parent| {
+        let entries = fs::read_dir(repository.join(parent)).expect(parent);
+        entries.map(move |entry| Path::new(parent).join(entry.expect("an entry").file_name()))
+    });
     let read = |file: &Path| fs::read_to_string(file).ok();
     let crates = inner.chain([PathBuf::from("ctl")]).filter_map(|directory| {
         let file = repository.join(&directory).join("src/lib.rs");
@@ -110,15 +112,11 @@ fn no_circle_spans_more_than_three_files() {
     hold(|member| circles(&member.imports, LARGEST_CIRCLE, |module| Some(module)));
 }
 
-/// The `image.rs` of a resource is not part of it if `image/mod.rs` declares it.
 #[test]
 fn no_circle_spans_two_resources() {
-    hold(|member| {
-        circles(&member.imports, 1, |module| {
-            let is_resource = module.starts_with("resources::");
-            is_resource.then(|| ancestor(module, 2))
-        })
-    });
+    let imports = &CRATES["ctl/state/resources"].imports;
+    let found = circles(imports, 1, |module| Some(ancestor(module, 1)));
+    assert!(found.is_empty(), "{found}");
 }
 
 /// Each paragraph of a `lib.rs` is a floor, whose modules import only from the paragraphs before it, unless it says that they
@@ -180,7 +178,15 @@ fn the_protocol_of_the_agent_does_not_name_the_real_machine() {
 #[test]
 fn drivers_name_only_the_core_of_a_process() {
     /// The modules that loop over the registry.
-    const DRIVERS: [&str; 5] = ["admission", "authz", "capture", "codec", "restorer"];
+    const DRIVERS: [&str; 7] = [
+        "admission",
+        "authz",
+        "capture",
+        "codec",
+        "host_check",
+        "restorer",
+        "undo",
+    ];
     const CORE: [&str; 12] = [
         "aio",
         "fdtable",
@@ -195,10 +201,17 @@ fn drivers_name_only_the_core_of_a_process() {
         "threads",
         "timers",
     ];
-    let found = listed(&CRATES["ctl/state"].imports, |import| {
-        let resource = ancestor(&import.to, 2).strip_prefix("resources::");
-        DRIVERS.contains(&ancestor(&import.from, 1))
-            && resource.is_some_and(|name| !CORE.contains(&name))
-    });
+    let [drivers, resources] =
+        ["ctl/state", "ctl/state/resources"].map(|name| &CRATES[name].imports);
+    let registered = resources.iter().filter(|import| import.from == "registry");
+    let registered = registered.filter_map(|import| import.to.strip_suffix("::resource"));
+    let others =
+        BTreeSet::from_iter(registered.filter(|name| *name != "engine" && !CORE.contains(name)));
+    assert!(others.contains("pipe"), "{others:?}");
+    let names_another = |import: &Import| {
+        let module = import.to.trim_start_matches("pmig_resources::");
+        DRIVERS.contains(&ancestor(&import.from, 1)) && others.contains(ancestor(module, 1))
+    };
+    let found = listed(drivers, names_another) + &listed(resources, names_another);
     assert!(found.is_empty(), "{found}");
 }

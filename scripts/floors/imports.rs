@@ -36,7 +36,7 @@ enum Definition {
     Item(usize, String),
 }
 
-/// The module `from` names `item`, which the module `to` defines.
+/// The module `from` names `item`, which the module `to` defines. In another crate, `to` is the top module, as in `pmig_sys::file`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Import {
     pub(crate) from: String,
@@ -57,6 +57,11 @@ pub(crate) fn imports(root: &Path, read: Reader<'_>) -> BTreeSet<Import> {
             match modules.resolve(index, path, false, 0) {
                 Some(Definition::Item(owner, item)) if owner != index => {
                     let (from, to) = (module.name.clone(), modules.0[owner].name.clone());
+                    all.insert(Import { from, to, item });
+                }
+                None if path.len() > 1 && path[0].starts_with("pmig_") => {
+                    let (from, to) = (module.name.clone(), path[..2].join("::"));
+                    let item = path[2..].join("::");
                     all.insert(Import { from, to, item });
                 }
                 _ => {}

@@ -23,7 +23,7 @@ use pmig_proto::Progress;
 use pmig_proto::StatusReport;
 use pmig_proto::Target;
 use pmig_proto::TieReport;
-use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_resources::ties::checkpoint::CallerSetup;
 use pmig_sys::net::rights;
 use pmig_wire::message::MessageKind;
 use serde::de::DeserializeOwned;

@@ -20,6 +20,7 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use pmig_memory::strategy::BULK_BYTES;
 use pmig_proto::printable;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -29,7 +30,6 @@ use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_proto::SchemaError;
 use pmig_proto::Target;
-use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;

@@ -6,9 +6,11 @@ use crate::policy::Allowance;
 use crate::residents::JobInfo;
 use crate::survey::Survey;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_compat::cpu::CpuFacts;
 use pmig_core::obstacle::source::MEMBER_ADDED;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
+use pmig_image::user::User;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -18,8 +20,6 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Side;
 use pmig_proto::SurveyOptions;
 use pmig_proto::Target;
-use pmig_state::compat::cpu::CpuFacts;
-use pmig_state::user::User;
 use std::sync::Arc;
 
 /// Where the processes go.
@@ -230,8 +230,8 @@ impl<'a> ArrivalPlan<'a> {
 mod tests {
     use super::*;
     use pmig_host::workload::Workload;
-    use pmig_state::codec::tree::TreeCodec;
-    use pmig_state::image::tree::Tree;
+    use pmig_image::tree::Tree;
+    use pmig_resources::codec::tree::TreeCodec;
 
     #[test]
     fn flags_for_data_need_a_workload() {

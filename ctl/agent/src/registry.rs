@@ -14,6 +14,8 @@ use std::time::Duration;
 use std::time::Instant;
 
 use crate::siblings;
+use pmig_memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
+use pmig_memory::strategy::MAX_STREAMS;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::spool::Spool;
 use pmig_net::transport::Connection;
@@ -23,8 +25,6 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Progress;
 use pmig_proto::Role;
-use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
-use pmig_state::memory::strategy::MAX_STREAMS;
 use pmig_sys::sync::lock;
 
 type Key = (MigrationId, Role);

@@ -5,11 +5,11 @@ use crate::plan::Plan;
 use pmig_core::obstacle::destination::DATA_IN_DOUBT;
 use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_host::workload::Workload;
+use pmig_image::data;
+use pmig_image::tree::Tree;
 use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::image::data;
-use pmig_state::image::tree::Tree;
+use pmig_resources::codec::tree::TreeCodec;
 
 /// Rewrites the remedies among the `obstacles` of a survey with these `records`.
 pub(crate) fn spell_out(obstacles: &mut [ObstacleReport], plan: &Plan, records: &[u8]) {

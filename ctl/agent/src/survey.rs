@@ -5,9 +5,9 @@ use pmig_core::obstacle::source::TIE_LISTENER;
 use pmig_proto::printable;
 use pmig_proto::CopyMode;
 use pmig_proto::ObstacleReport;
+use pmig_resources::container;
+use pmig_resources::data::resource::workload_among;
 use pmig_runtime::container::image::EngineKind;
-use pmig_state::resources::container;
-use pmig_state::resources::data::resource::workload_among;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 

@@ -23,7 +23,7 @@ use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Purpose;
 use pmig_proto::Target;
-use pmig_state::resources::data::resource::workload_among;
+use pmig_resources::data::resource::workload_among;
 use pmig_switchover::Workloads;
 
 /// Has the agent at `address` connect to `port` of this host. The inner error is the peer's.

@@ -27,7 +27,7 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
-use pmig_state::undo;
+use pmig_resources::undo;
 use pmig_switchover::Workloads;
 use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;

@@ -24,7 +24,7 @@ use pmig_core::obstacle::destination::FILE_REWOUND;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
-use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_resources::ties::checkpoint::CallerSetup;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::process;
 use serde_json::json;

@@ -2,9 +2,9 @@
 //! Finds the user as whom root must act where a file server squashes root.
 
 use nix::unistd::geteuid;
+use pmig_image::user::User;
 use pmig_proto::Target;
 use pmig_runtime::targets;
-use pmig_state::user::User;
 use pmig_sys::file;
 use pmig_sys::procfs;
 use std::fs;

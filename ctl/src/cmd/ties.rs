@@ -12,7 +12,7 @@ use pmig_proto::ExitStatus;
 use pmig_proto::ObstacleReport;
 use pmig_proto::RelayFailure;
 use pmig_proto::TieReport;
-use pmig_state::resources::ties::notes::KINDS;
+use pmig_resources::ties::notes::KINDS;
 use serde::Serialize;
 use serde_json::json;
 use std::io;

@@ -3,23 +3,22 @@
 //! `PROPTEST_CASES` sets the number of seeds.
 
 use crate::checkpoint::file_data::FileSaver;
-use crate::files::blocks::BlockRequest;
-use crate::files::deltas::Deltas;
-use crate::files::staging::StagedFiles;
-use crate::files::stamp::Stamp;
-use crate::files::stream;
-use crate::fixtures;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::tree::Tree;
-use crate::resources::ghost_files;
-use crate::resources::private_copies::transfer;
 use nix::fcntl::FallocateFlags;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_checkpoint::writer::Writer;
+use pmig_files::blocks::BlockRequest;
+use pmig_files::deltas::Deltas;
+use pmig_files::staging::StagedFiles;
+use pmig_files::stamp::Stamp;
+use pmig_files::stream;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::tree::Tree;
 use pmig_proto::MigrationId;
+use pmig_resources::ghost_files;
+use pmig_resources::private_copies::transfer;
 use pmig_sys::file;
 use pmig_sys::memory::SharedMemory;
 use pmig_sys::sync::lock;
@@ -160,12 +159,12 @@ impl Job {
 
     fn capture(&mut self, flags: u32) -> Tree {
         self.budget = 0;
-        let mut tree = fixtures::image(std::process::id());
-        let id = fixtures::add_file(&mut tree, FileKind::Regular, self.file.path(), flags);
-        fixtures::add_descriptor(&mut tree.processes[0], self.file.as_raw_fd() as u32, id, 0);
+        let mut tree = pmig_fixtures::image(std::process::id());
+        let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, self.file.path(), flags);
+        pmig_fixtures::add_descriptor(&mut tree.processes[0], self.file.as_raw_fd() as u32, id, 0);
         if self.mapping.is_some() {
             let shared = vma::SHARED | vma::WRITE;
-            fixtures::add_vma(&mut tree.processes[0], 1 << 30, MAX_SIZE / PAGE, shared).file =
+            pmig_fixtures::add_vma(&mut tree.processes[0], 1 << 30, MAX_SIZE / PAGE, shared).file =
                 id.into();
         }
         let mut contents = Contents::new_zeroed();

@@ -3,8 +3,8 @@
 
 use assert_cmd::Command;
 use pmig_agent::checkpoint::saved::Saved;
+use pmig_resources::codec::tree::TreeCodec;
 use pmig_state::checkpoint::extract::extract;
-use pmig_state::codec::tree::TreeCodec;
 use pmig_sys::xattr;
 use predicates::str::contains;
 use serde_json::json;

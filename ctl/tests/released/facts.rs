@@ -2,7 +2,7 @@
 //! The facts of a host, which checkpoints store as JSON. Every key is optional, so a renamed one would read as its default.
 
 use crate::golden;
-use pmig_state::compat::facts::HostFacts;
+use pmig_compat::facts::HostFacts;
 
 pub(crate) fn sample() -> HostFacts {
     let mut facts = HostFacts {

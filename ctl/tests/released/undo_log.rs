@@ -3,7 +3,7 @@
 
 use crate::golden;
 use crate::samples::id;
-use pmig_state::undo_log::UndoLog;
+use pmig_files::undo_log::UndoLog;
 use std::fs;
 
 #[test]

@@ -6,10 +6,10 @@ use crate::record::Key;
 use crate::record::Recall;
 use crate::record::Record;
 use crate::table::TieTable;
+use pmig_image::ties::TiesImage;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::program;
-use pmig_state::image::ties::TiesImage;
 use std::io;
 use std::sync::Arc;
 

@@ -4,10 +4,10 @@
 use crate::record::End;
 use crate::record::Record;
 use crate::table::TieTable;
+use pmig_image::tree::Tree;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::homefs::locks::reclaim;
+use pmig_resources::homefs::locks::reclaim;
 use std::io;
 use std::os::fd::AsFd;
 

@@ -2,13 +2,13 @@
 //! What is stored about each deputy, proxy and end of homefs on this host: one JSON file in `ties/` of the state directory.
 
 use pmig_host::stored_process::Process;
+use pmig_image::ties::TiesImage;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::spec::Origin;
-use pmig_state::image::ties::TiesImage;
-use pmig_state::resources::homefs::locks::reclaim::ServerFile;
-use pmig_state::resources::ties::deputy::DeputyPlan;
-use pmig_state::resources::ties::notes;
+use pmig_resources::homefs::locks::reclaim::ServerFile;
+use pmig_resources::ties::deputy::DeputyPlan;
+use pmig_resources::ties::notes;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
@@ -35,7 +35,7 @@ pub(crate) struct Record {
     /// Whether it is the caller of a restore. Its user may control it, so it is never recalled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_caller: bool,
-    /// The kinds of its ties, as in [`pmig_state::resources::ties::notes::KINDS`].
+    /// The kinds of its ties, as in [`pmig_resources::ties::notes::KINDS`].
     pub(crate) ties: Vec<String>,
     pub(crate) end: End,
     /// Set from before a deputy is recalled until it is served again.

@@ -23,6 +23,7 @@ use crate::record::Key;
 use crate::record::Record;
 use crate::table::TieTable;
 use pmig_host::stored_process::Process;
+use pmig_image::ties::TiesImage;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -35,10 +36,9 @@ use pmig_relay::mailbox::Signs;
 use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_relay::spec::Origin;
-use pmig_state::engine::proxy::StartedProxy;
-use pmig_state::image::ties::TiesImage;
-use pmig_state::resources::ties::capture::Duty;
-use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_resources::engine::proxy::StartedProxy;
+use pmig_resources::ties::capture::Duty;
+use pmig_resources::ties::deputy::DeputyPlan;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
@@ -448,7 +448,7 @@ fn start_deputy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_state::image::homefs::HomefsImage;
+    use pmig_image::homefs::HomefsImage;
     use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
     use std::process::Stdio;

@@ -9,7 +9,7 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::program;
-use pmig_state::resources::homefs::capture::client_of;
+use pmig_resources::homefs::capture::client_of;
 use pmig_sys::deadline::Deadline;
 use std::io;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PhaseTime;
 use pmig_proto::Target;
-use pmig_state::resources::ties::checkpoint::CallerFiles;
+use pmig_resources::ties::checkpoint::CallerFiles;
 use serde::Deserialize;
 use serde::Serialize;
 use std::ffi::OsString;

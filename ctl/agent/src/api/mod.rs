@@ -25,7 +25,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::RelayFailure;
 use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
-use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_resources::ties::checkpoint::CallerSetup;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;

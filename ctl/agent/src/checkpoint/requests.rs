@@ -29,7 +29,7 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
-use pmig_state::prepared_namespaces;
+use pmig_resources::prepared_namespaces;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
 use pmig_sys::process;

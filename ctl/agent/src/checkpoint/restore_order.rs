@@ -5,9 +5,9 @@ use crate::agent::Agent;
 use crate::api::checkpoint::RestoreRequest;
 use crate::shared::folder::Folder;
 use pmig_host::stored_process::Process;
+use pmig_image::user::User;
 use pmig_net::cancel::Cancel;
-use pmig_state::user::User;
-use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_vessels::spawn_options::PreparedNamespaces;
 use std::sync::Arc;
 
 /// One checkpoint to restore.

@@ -8,7 +8,7 @@ use crate::plumbing::LOGIN_SERVERS;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_host::process_tree::is_below;
-use pmig_state::user::User;
+use pmig_image::user::User;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;

@@ -2,12 +2,12 @@
 //! Carries out the outcome of a migration: journals it, then thaws or kills the local copy.
 
 use pmig_core::commit::State;
+use pmig_memory::postcopy::server::PageServer;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Owner;
 use pmig_proto::Purpose;
-use pmig_state::memory::postcopy::server::PageServer;
 use std::sync::Once;
 use std::time::Duration;
 

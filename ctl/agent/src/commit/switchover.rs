@@ -4,10 +4,10 @@
 use crate::agent::Agent;
 use pmig_core::commit;
 use pmig_core::commit::State;
+use pmig_image::tree::Tree;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_state::image::tree::Tree;
 use pmig_switchover::DepartureGuard;
 use pmig_switchover::Outcome;
 use pmig_switchover::Workloads;

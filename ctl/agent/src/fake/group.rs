@@ -5,9 +5,9 @@ use crate::plan::MemberPlan;
 use crate::plan::Plan;
 use pmig_host::workload::Member;
 use pmig_host::workload::Workload;
+use pmig_image::tree::Tree;
 use pmig_proto::Target;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::image::tree::Tree;
+use pmig_resources::codec::tree::TreeCodec;
 
 pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
     let targets = Vec::from_iter(pids.iter().copied().map(Target::Process));

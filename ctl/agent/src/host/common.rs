@@ -7,17 +7,16 @@ use pmig_host::process_tree;
 use pmig_host::report::Finding;
 use pmig_host::view::NamespaceView;
 use pmig_host::view::NamespaceViewGuard;
+use pmig_image::error::ImageError;
+use pmig_image::tree::Tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::vdso;
 use pmig_runtime::targets;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::image;
-use pmig_state::image::error::ImageError;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::vdso;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
 use pmig_wire::inet::MovedAddress;
@@ -97,8 +96,11 @@ pub(crate) fn block_packets(
     let (outside, own): (Vec<_>, Vec<_>) = addresses
         .iter()
         .partition(|one| one.flags.get() & OUTSIDE != 0);
-    let [outside, own] =
-        [outside, own].map(|all| all.into_iter().map(image::inet::mapped).collect::<Vec<_>>());
+    let [outside, own] = [outside, own].map(|all| {
+        all.into_iter()
+            .map(pmig_image::inet::mapped)
+            .collect::<Vec<_>>()
+    });
     kernel.hold(session, &own)?;
     if outside.is_empty() {
         return Ok(());

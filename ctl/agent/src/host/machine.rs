@@ -6,23 +6,23 @@ use crate::host::common::failure;
 use crate::host::restart_probe;
 use crate::machine::AnyMachine;
 use crate::machine::Machine;
+use pmig_compat::facts::HostFacts;
+use pmig_files::undo_log::placement;
+use pmig_files::undo_log::take_failures;
+use pmig_files::undo_log::UndoLog;
 use pmig_host::view;
+use pmig_image::tree::Tree;
+use pmig_memory::page_cache::PageCache;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
+use pmig_resources::inet;
+use pmig_resources::undo;
 use pmig_runtime::adapters;
 use pmig_runtime::container::failures;
 use pmig_runtime::runtime::Job;
-use pmig_state::compat::facts::HostFacts;
-use pmig_state::image::tree::Tree;
-use pmig_state::memory::page_cache::PageCache;
-use pmig_state::resources::inet;
-use pmig_state::undo;
-use pmig_state::undo_log::placement;
-use pmig_state::undo_log::take_failures;
-use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
@@ -160,7 +160,7 @@ impl HostMachine {
             .and_then(|service| tree.place_of(service.main));
         Job {
             service: tree.service(),
-            workload: pmig_state::image::data::workload(tree),
+            workload: pmig_image::data::workload(tree),
             uid: tree
                 .processes
                 .iter()

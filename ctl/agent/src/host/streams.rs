@@ -7,6 +7,7 @@
 
 use nix::sys::socket;
 use nix::sys::socket::MsgFlags;
+use pmig_image::ranges;
 use pmig_net::transport::compression::Compressor;
 use pmig_net::transport::compression::Decompressor;
 use pmig_net::transport::Connection;
@@ -14,7 +15,6 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::FrameError;
-use pmig_state::image::ranges;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::PageTotals;

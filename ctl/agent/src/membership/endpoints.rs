@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tells from their sockets whether two sets of processes are connected, or use the same address.
 
-use pmig_state::resources::siblings::unix_diag;
+use pmig_resources::siblings::unix_diag;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::path;
 use pmig_sys::procfs::tasks;

@@ -12,9 +12,9 @@ use pmig_proto::Failure;
 use pmig_proto::Fetch;
 use pmig_proto::Fetched;
 use pmig_proto::ObstacleReport;
-use pmig_state::resources::private_copies::transfer::open_marked;
-use pmig_state::resources::private_copies::transfer::server_with;
-use pmig_state::resources::private_copies::transfer::Ask;
+use pmig_resources::private_copies::transfer::open_marked;
+use pmig_resources::private_copies::transfer::server_with;
+use pmig_resources::private_copies::transfer::Ask;
 use pmig_sys::id_map::IdMap;
 use std::io;
 

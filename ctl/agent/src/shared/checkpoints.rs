@@ -4,8 +4,8 @@
 
 use crate::shared::folder::Folder;
 use pmig_checkpoint::baseline::Baseline;
+use pmig_image::user::User;
 use pmig_proto::MigrationId;
-use pmig_state::user::User;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::sync::lock;
 use serde::Deserialize;

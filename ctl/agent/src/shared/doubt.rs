@@ -8,12 +8,12 @@
 use crate::journal::Entry;
 use crate::machine::Parked;
 use pmig_core::commit::Answer;
+use pmig_memory::postcopy::server::PageServer;
 use pmig_net::transport::Connection;
 use pmig_proto::InDoubtMigration;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
-use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;

@@ -2,8 +2,8 @@
 //! A directory with checkpoints or records, which is accessed with the rights of one user.
 
 use pmig_checkpoint::series;
+use pmig_image::user::User;
 use pmig_proto::Schema;
-use pmig_state::user::User;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;

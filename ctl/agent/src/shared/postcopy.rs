@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tracks the incoming migrations that are in post-copy.
 
+use pmig_memory::postcopy::receiver::PostcopyTransfer;
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
-use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the refusal of a namespace its actual cause and remedy, in place of the table's list of possible ones.
 
-use crate::image::cause::Cause;
-use crate::image::cause::Causes;
-use crate::image::tree::Tree;
-use crate::resources::namespaces;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_image::cause::Cause;
+use pmig_image::cause::Causes;
+use pmig_image::tree::Tree;
 use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
+use pmig_resources::namespaces;
 use pmig_wire::process::Namespaces;
 use std::collections::BTreeMap;
 
@@ -97,10 +97,10 @@ impl NamespaceCauses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::process::Image;
     use pmig_host::found::Found;
     use pmig_host::namespaces::HostNamespaces;
     use pmig_host::view::namespace;
+    use pmig_image::process::Image;
     use std::io::Read;
     use std::process::Child;
     use std::process::Command;

@@ -2,11 +2,11 @@
 //! Detached helpers: orphans that a process has started, and that still share the position of one of its open files.
 //! They move with it.
 
-use crate::image::process::Image;
-use crate::image::tree::Tree;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::process_tree;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs;

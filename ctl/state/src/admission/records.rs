@@ -2,9 +2,6 @@
 //! Turns the module's records of a process into obstacles with messages.
 
 use crate::admission::socket_causes;
-use crate::registry::stage;
-use crate::resources::namespaces;
-use crate::resources::process::proc_settings;
 use pmig_core::admission;
 use pmig_core::admission::Context;
 use pmig_core::obstacle::source;
@@ -13,6 +10,9 @@ use pmig_host::found::Found;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process::CGROUPS;
+use pmig_resources::namespaces;
+use pmig_resources::process::proc_settings;
+use pmig_resources::registry::stage;
 use pmig_wire::file::File;
 use pmig_wire::mm::Vma;
 use pmig_wire::process::Namespaces;
@@ -232,10 +232,10 @@ fn printable(path: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::tree::TreeCodec;
-    use crate::image::file::OpenFile;
-    use crate::image::process::Image;
-    use crate::image::tree::Tree;
+    use pmig_image::file::OpenFile;
+    use pmig_image::process::Image;
+    use pmig_image::tree::Tree;
+    use pmig_resources::codec::tree::TreeCodec;
     use pmig_wire::file::Descriptor;
     use pmig_wire::file::FileKind;
     use zerocopy::FromZeros;
@@ -289,7 +289,7 @@ mod tests {
             socket.file.set(1);
             socket.flags.set(flags);
             socket.error.set(errno);
-            let mut records = crate::image::records::Buffer(Vec::new());
+            let mut records = pmig_image::records::Buffer(Vec::new());
             records.record(&socket, &[]);
             let found = obstacles_in(&[records.0, with_socket(b"")].concat());
             let message = format!("descriptor 5 is a socket with {cause}");
@@ -308,7 +308,7 @@ mod tests {
         let mut socket = inet::InetSocket::new_zeroed();
         socket.socket.set(1);
         socket.flags.set(inet::property::SPECIAL);
-        let mut records = crate::image::records::Buffer(Vec::new());
+        let mut records = pmig_image::records::Buffer(Vec::new());
         records.record(&socket, &[]);
         for (id, text) in [(2, "urgent data"), (1, "corked data")] {
             records.record(&inet::SocketCause { socket: id.into() }, text.as_bytes());

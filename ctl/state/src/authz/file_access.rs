@@ -2,11 +2,6 @@
 //! Checks which files of this host a user could open, create and replace. The kernel does the checks, so ACLs and all
 //! ancestor directories count.
 
-use crate::image::file::OpenFile;
-use crate::image::kernel_files::is_namespace;
-use crate::image::kernel_files::is_of_init;
-use crate::image::tree::Tree;
-use crate::user::User;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
@@ -14,6 +9,11 @@ use nix::unistd;
 use nix::unistd::AccessFlags;
 use pmig_core::admission::checks_opener;
 use pmig_host::paths::path_of;
+use pmig_image::file::OpenFile;
+use pmig_image::kernel_files::is_namespace;
+use pmig_image::kernel_files::is_of_init;
+use pmig_image::tree::Tree;
+use pmig_image::user::User;
 use pmig_sys::gone::UnlessGone;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -150,7 +150,7 @@ fn may_replace(user: &User, path: &Path) -> bool {
 mod tests {
     use super::*;
     use crate::authz::privileges::tests::alice;
-    use crate::image::process::Image;
+    use pmig_image::process::Image;
     use pmig_wire::file::File;
     use pmig_wire::ghost_files::CONTENTS_OFFERED;
     use std::os::unix::ffi::OsStrExt;

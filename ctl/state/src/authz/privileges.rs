@@ -3,10 +3,10 @@
 //!
 //! The agent restores as root whatever the image describes, and the image may be forged, so nothing in it is trusted.
 
-use crate::engine::demands::Demands;
-use crate::image::tree::Tree;
-use crate::registry::RESOURCES;
-use crate::user::User;
+use pmig_image::tree::Tree;
+use pmig_image::user::User;
+use pmig_resources::engine::demands::Demands;
+use pmig_resources::registry::RESOURCES;
 
 /// Names everything in `tree` that `user` could not have created on any host. [`crate::authz::file_access`] checks access to this
 /// host's files.
@@ -26,12 +26,12 @@ pub(crate) fn demands(user: &User, tree: &Tree) -> Demands {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::image::file::OpenFile;
-    use crate::image::filesync::FileAttribute;
-    use crate::image::inet::InetSocketImage;
-    use crate::image::process::Image;
-    use crate::image::sockopt::OptionValue;
-    use crate::image::thread::ThreadCredentials;
+    use pmig_image::file::OpenFile;
+    use pmig_image::filesync::FileAttribute;
+    use pmig_image::inet::InetSocketImage;
+    use pmig_image::process::Image;
+    use pmig_image::sockopt::OptionValue;
+    use pmig_image::thread::ThreadCredentials;
     use pmig_wire::file::File;
     use pmig_wire::file::LockKind;
     use pmig_wire::fown::Owner;
@@ -174,7 +174,7 @@ pub(crate) mod tests {
             (NO_NEW_PRIVS, ""),
         ] {
             let confined = |tree: &mut Tree| {
-                tree.landlock = crate::fixtures::landlock_tree().landlock;
+                tree.landlock = pmig_fixtures::landlock_tree().landlock;
                 tree.processes[0].threads[0].thread.flags.set(flags);
             };
             assert_eq!(found(confined), expected);

@@ -2,7 +2,7 @@
 //! Checks the limits on the memory that a user may tie up with one object. They do not bind root, who restores the
 //! objects.
 
-use crate::engine::demands::Quotas;
+use pmig_resources::engine::demands::Quotas;
 use pmig_sys::procfs;
 use std::io;
 

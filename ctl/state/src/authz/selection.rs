@@ -2,14 +2,14 @@
 //! Decides whether a user may migrate the processes of a tree.
 
 use crate::authz::privileges;
-use crate::codec::tree::TreeCodec;
-use crate::image::tree::Tree;
-use crate::user::User;
 use pmig_core::obstacle::selection;
 use pmig_host::found::Found;
+use pmig_image::tree::Tree;
+use pmig_image::user::User;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_resources::codec::tree::TreeCodec;
 use pmig_wire::file::open;
 use pmig_wire::filesync::Access;
 

@@ -10,13 +10,13 @@
 use crate::authz::file_access;
 use crate::authz::privileges;
 use crate::authz::quotas;
-use crate::image::cgroup::CgroupLocation;
-use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
+use pmig_image::cgroup::CgroupLocation;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_image::user::User;
 use pmig_proto::MigrationId;
 use pmig_runtime::systemd::service;
 use pmig_sys::command;

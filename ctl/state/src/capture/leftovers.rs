@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The host-wide objects that migrated processes leave behind.
 
-use crate::engine::resource::Leftover;
-use crate::engine::stage::Capture;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::tree::Tree;
-use crate::registry::stage;
-use crate::registry::RESOURCES;
-use crate::resources::namespaces;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::tree::Tree;
+use pmig_resources::engine::resource::Leftover;
+use pmig_resources::engine::stage::Capture;
+use pmig_resources::namespaces;
+use pmig_resources::registry::stage;
+use pmig_resources::registry::RESOURCES;
 use std::fmt::Debug;
 
 /// The IPC objects and cgroups that migrated processes leave on the source.

@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests that a capture without file descriptors fails, and does not find that nothing is there.
 
-use crate::compat::kernel_features;
-use crate::compat::vdso_code::Code;
-use crate::files::manifest;
-use crate::files::stale_copies;
-use crate::files::trees::restore::written_files_except;
-use crate::fixtures;
-use crate::image::capture_mode::CaptureMode;
-use crate::resources::files::ownership;
-use crate::resources::membership;
-use crate::resources::namespaces;
-use crate::resources::sysv;
-use crate::sysctls;
+use pmig_compat::kernel_features;
+use pmig_compat::vdso_code::Code;
+use pmig_files::manifest;
+use pmig_files::stale_copies;
+use pmig_files::trees::restore::written_files_except;
 use pmig_host::addresses;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process_tree;
 use pmig_host::report::Report;
+use pmig_image::capture_mode::CaptureMode;
 use pmig_proto::CopyMode;
+use pmig_resources::files::ownership;
+use pmig_resources::membership;
+use pmig_resources::namespaces;
+use pmig_resources::sysctls;
+use pmig_resources::sysv;
 use pmig_sys::process;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -37,15 +36,15 @@ fn assert_emfile<T: Debug, E: Debug>(result: Result<T, E>) {
 fn capture_without_file_descriptors() {
     let own = std::process::id();
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let mut tree = fixtures::image(own);
+    let mut tree = pmig_fixtures::image(own);
     tree.processes[0].namespaces = HostNamespaces::own().into();
     let user = tree.processes[0].threads[0]
         .credentials
         .as_mut()
         .expect("credentials");
     user.credentials.fsuid.set(1000);
-    let id = fixtures::add_file(&mut tree, FileKind::Regular, file.path(), open::READ);
-    fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
+    let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, file.path(), open::READ);
+    pmig_fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
     let resource = linux_raw_sys::general::RLIMIT_NOFILE;
     let (_, hard) = process::limit(0, resource).expect("a limit");
     process::set_limit(0, resource, 0, hard).expect("set");

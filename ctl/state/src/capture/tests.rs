@@ -2,15 +2,15 @@
 //! Tests that capture vessels, whose state is known because the tests restore it.
 
 use crate::capture::*;
-use crate::compat::facts;
-use crate::fixtures::*;
-use crate::image::pipe::PipeBytes;
-use crate::page_scan::scan;
-use crate::page_scan::scan_pages;
-use crate::page_scan::Scanned;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_compat::facts;
+use pmig_fixtures::*;
 use pmig_host::process_tree::resident_bytes;
+use pmig_image::page_scan::scan;
+use pmig_image::page_scan::scan_pages;
+use pmig_image::page_scan::Scanned;
+use pmig_image::pipe::PipeBytes;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::Eventfd;
 use pmig_wire::event::Signalfd;
@@ -177,7 +177,7 @@ fn pipes_are_read_without_being_consumed() {
     let mut copy = image.clone();
     for _ in 0..2 {
         copy.pipe_data.clear();
-        crate::resources::pipe::capture::contents(&mut copy).expect("pipes");
+        pmig_resources::pipe::capture::contents(&mut copy).expect("pipes");
         let of = |image: &Tree, inode| -> Vec<u8> {
             let parts = image.pipe_data.iter().filter(|data| data.inode == inode);
             parts.flat_map(|data| data.bytes.clone()).collect()
@@ -226,7 +226,7 @@ fn files_are_settled() {
     fs::remove_file(&gone).expect("remove");
     fs::rename(&moved, directory.path().join("elsewhere")).expect("rename");
     fs::write(&moved, b"another").expect("write");
-    crate::resources::files::capture::settle(&mut image).expect("settle");
+    pmig_resources::files::capture::settle(&mut image).expect("settle");
     let of = |id| image.file(id).expect("there");
     let [log, gone, moved] = files.map(of);
     assert_eq!(log.file.size.get(), 10);

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A workload's data in a checkpoint, which holds it as copied trees.
 
-use crate::files::trees::walk::walk;
-use crate::image::tree::Tree;
-use crate::resources::mounts::saved_binds;
 use pmig_core::obstacle::destination::DATA_MIXED;
+use pmig_files::trees::walk::walk;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_host::workload::DataItem;
+use pmig_image::tree::Tree;
+use pmig_resources::mounts::saved_binds;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::io;
@@ -83,9 +83,9 @@ pub fn mixtures(tree: &Tree, overwrites: bool) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::trees::capture;
-    use crate::image::capture_mode::CaptureMode;
-    use crate::image::trees::Root;
+    use pmig_files::trees::capture;
+    use pmig_image::capture_mode::CaptureMode;
+    use pmig_image::trees::Root;
     use std::fs;
 
     #[test]

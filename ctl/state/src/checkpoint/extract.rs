@@ -4,11 +4,6 @@
 //! The checkpoint is untrusted. Nothing leaves the directory, because no other user can enter it, each name is created
 //! exclusively, and only a directory that was created here can be a parent.
 
-use crate::image::file::OpenFile;
-use crate::image::mounts::is_whiteout;
-use crate::image::ranges;
-use crate::image::shmem::Inode;
-use crate::image::tree::Tree;
 use nix::sys::stat::Mode;
 use nix::unistd;
 use nix::unistd::geteuid;
@@ -18,6 +13,11 @@ use pmig_checkpoint::reader::Checkpoint;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_plain;
 use pmig_host::paths::path_of;
+use pmig_image::file::OpenFile;
+use pmig_image::mounts::is_whiteout;
+use pmig_image::ranges;
+use pmig_image::shmem::Inode;
+use pmig_image::tree::Tree;
 use pmig_sys::metadata;
 use pmig_sys::metadata::Time;
 use pmig_sys::procfs;

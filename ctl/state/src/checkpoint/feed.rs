@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns a checkpoint into the data stream that the source of a migration sends ([`pmig_wire::pages`]).
 
-use crate::codec::tree::TreeCodec;
-use crate::files::blocks::BlockRequest;
-use crate::files::stream::header;
-use crate::files::stream::send_end;
-use crate::image::ranges;
-use crate::image::shmem::Inode;
-use crate::image::tree::Tree;
-use crate::resources::ghost_files::capture::travelling;
-use crate::vessels::restore_plan::RestorePlan;
 use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::format::PAGE;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_files::blocks::BlockRequest;
+use pmig_files::stream::header;
+use pmig_files::stream::send_end;
+use pmig_image::ranges;
+use pmig_image::shmem::Inode;
+use pmig_image::tree::Tree;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::ghost_files::capture::travelling;
+use pmig_vessels::restore_plan::RestorePlan;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::HOLE_MAGIC;
 use std::io;

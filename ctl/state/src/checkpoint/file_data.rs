@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Saves file data in a checkpoint: the files in the file manifest, ghost files and shared memory.
 
-use crate::files::blocks;
-use crate::files::deltas::huge_pages;
-use crate::files::held;
-use crate::files::held::open_again;
-use crate::files::held::HeldFile;
-use crate::files::stamp::Stamp;
-use crate::image::file::OpenFile;
-use crate::image::filesync::ManifestEntry;
-use crate::image::ranges;
-use crate::image::shmem::Inode;
-use crate::image::tree::Tree;
-use crate::image::tree::Uses;
-use crate::resources::ghost_files::capture::Content;
-use crate::user::User;
 use pmig_checkpoint::format::Extents;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::format::PAGE;
 use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::writer::Writer;
+use pmig_files::blocks;
+use pmig_files::deltas::huge_pages;
+use pmig_files::held;
+use pmig_files::held::open_again;
+use pmig_files::held::HeldFile;
+use pmig_files::stamp::Stamp;
+use pmig_image::file::OpenFile;
+use pmig_image::filesync::ManifestEntry;
+use pmig_image::ranges;
+use pmig_image::shmem::Inode;
+use pmig_image::tree::Tree;
+use pmig_image::tree::Uses;
+use pmig_image::user::User;
+use pmig_resources::ghost_files::capture::Content;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs::names;

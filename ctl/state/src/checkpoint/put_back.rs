@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Changes the files that [`super::rewind`] has chosen: all of them, or none.
 
-use crate::image::file::OpenFile;
-use crate::image::ranges;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_host::paths::path_of;
+use pmig_image::file::OpenFile;
+use pmig_image::ranges;
 use pmig_sys::metadata;
 use std::fs::File;
 use std::io;

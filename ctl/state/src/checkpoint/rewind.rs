@@ -8,31 +8,30 @@
 
 use crate::checkpoint::put_back::read_saved;
 use crate::checkpoint::put_back::Rewind;
-use crate::files::blocks;
-use crate::files::digests;
-use crate::files::identity;
-use crate::files::identity::ANY_MTIME;
-use crate::files::manifest::is_elsewhere;
-use crate::files::manifest::is_on_tmpfs;
-use crate::files::staging::is_written;
-use crate::files::trees::restore::written_files_except;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::file::OpenFile;
-use crate::image::file_rules;
-use crate::image::file_rules::FileRules;
-use crate::image::file_rules::Fingerprint;
-use crate::image::file_rules::Rule;
-use crate::image::filesync::ManifestEntry;
-use crate::image::ranges;
-use crate::image::tree::Tree;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_files::blocks;
+use pmig_files::digests;
+use pmig_files::identity;
+use pmig_files::identity::ANY_MTIME;
+use pmig_files::manifest::is_elsewhere;
+use pmig_files::manifest::is_on_tmpfs;
+use pmig_files::staging::is_written;
+use pmig_files::trees::restore::written_files_except;
 use pmig_host::found::Found;
 use pmig_host::symlinks::Parent;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::file::OpenFile;
+use pmig_image::file_rules;
+use pmig_image::file_rules::Fingerprint;
+use pmig_image::file_rules::Rule;
+use pmig_image::filesync::ManifestEntry;
+use pmig_image::ranges;
+use pmig_image::tree::Tree;
 use pmig_sys::credentials;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
@@ -278,8 +277,7 @@ fn mark_lookalikes(checkpoint: &Checkpoint, tree: &mut Tree) {
             digest,
             ..Fingerprint::default()
         };
-        tree.file_rules
-            .add(id, Rule::Contents(fingerprint));
+        tree.file_rules.add(id, Rule::Contents(fingerprint));
     }
 }
 
@@ -408,20 +406,21 @@ fn compare(
 mod tests {
     use super::*;
     use crate::checkpoint::file_data::FileSaver;
-    use crate::files::manifest;
-    use crate::files::trees::capture;
-    use crate::image::trees::Root;
-    use crate::restorer;
-    use crate::restorer::testing;
     use pmig_checkpoint::format::Description;
     use pmig_checkpoint::writer::Writer;
+    use pmig_files::manifest;
+    use pmig_files::trees::capture;
+    use pmig_image::trees::Root;
     use pmig_proto::CopyMode;
     use pmig_proto::MigrationId;
 
     #[test]
     fn a_closed_file_without_a_digest_is_compared_with_its_saved_data(
     ) -> Result<(), Box<dyn std::error::Error>> {
-        let (directory, mut tree) = (tempfile::tempdir()?, testing::image(std::process::id()));
+        let (directory, mut tree) = (
+            tempfile::tempdir()?,
+            pmig_fixtures::image(std::process::id()),
+        );
         let path = directory.path().join("input");
         let unpack = |text| {
             fs::write(&path, text)?;
@@ -447,7 +446,8 @@ mod tests {
             unpack(text)?;
             let mut tree = tree.clone();
             mark_lookalikes(&checkpoint, &mut tree);
-            let found = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
+            let found =
+                pmig_resources::host_check::check(&tree, CaptureMode::Running, 0).into_iter();
             let codes = found.map(|finding| finding.code.to_string());
             assert_eq!(
                 String::from_iter(codes.filter(|code| code.starts_with("file-"))),

@@ -3,15 +3,15 @@
 //!
 //! The admission of a restore cannot tell while the job exists, because it still finds all of that in place.
 
-use crate::image::capture_mode::CaptureMode;
-use crate::image::file::OpenFile;
-use crate::image::mounts::is_whiteout;
-use crate::image::tree::Tree;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::file::OpenFile;
+use pmig_image::mounts::is_whiteout;
+use pmig_image::tree::Tree;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;

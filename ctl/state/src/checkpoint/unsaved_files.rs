@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Names the files that a job may have written after its checkpoint, and that are not in it.
 
-use crate::files::trees::select::is_scratch;
-use crate::files::trees::select::is_system;
-use crate::files::trees::select::working_directories;
-use crate::files::trees::select::Origin;
-use crate::image::tree::Tree;
 use pmig_checkpoint::encryption;
 use pmig_checkpoint::series;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
+use pmig_files::trees::select::is_scratch;
+use pmig_files::trees::select::is_system;
+use pmig_files::trees::select::working_directories;
+use pmig_files::trees::select::Origin;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
+use pmig_image::tree::Tree;
 use std::collections::HashSet;
 use std::fs;
 use std::fs::DirEntry;

@@ -3,10 +3,10 @@
 
 use crate::doctor::checks::Check;
 use crate::doctor::checks::CheckStatus;
-use crate::resources::accounts::check;
-use crate::resources::accounts::table::Table;
 use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
 use pmig_proto::printable;
+use pmig_resources::accounts::check;
+use pmig_resources::accounts::table::Table;
 use std::io;
 
 /// Lists the accounts of this host that differ on the peer. It may have withheld its `accounts`.
@@ -44,7 +44,7 @@ fn compare(here: &Table, there: &Table) -> io::Result<Vec<Check>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::accounts::table;
+    use pmig_resources::accounts::table;
 
     #[test]
     fn each_difference_is_listed() -> io::Result<()> {

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The checks of `pmigctl doctor`: the prerequisites of one host, and the compatibility of two.
 
-use crate::compat::compare::compare;
-use crate::compat::facts::HostFacts;
-use crate::compat::glibc;
-use crate::compat::read::read;
 use crate::doctor::module_file;
 use nix::errno::Errno;
 use nix::unistd::access;
 use nix::unistd::AccessFlags;
+use pmig_compat::compare::compare;
+use pmig_compat::facts::HostFacts;
+use pmig_compat::glibc;
+use pmig_compat::read::read;
 use pmig_host::found::Found;
 use pmig_net::trust::Trust;
 use pmig_net::trust::TrustError;

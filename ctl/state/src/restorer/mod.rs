@@ -6,7 +6,7 @@
 //! others descend from it. The stub is the vessel's own code and data, in a range that the migrated program does not
 //! use. In the order of a migration, with the methods of [`TreeRestorer`](tree_restorer::TreeRestorer):
 //!
-//! 1. [`check`](crate::host_check::check) lists the obstacles on this host, before anything is created.
+//! 1. [`check`](pmig_resources::host_check::check) lists the obstacles on this host, before anything is created.
 //! 2. `spawn` creates the restore helper and its namespaces. After a pre-copy, `prebuild` does part of the next two steps.
 //! 3. `build` takes the images of the frozen processes, opens the files and creates processes in their sessions.
 //!    Whenever `take_unlisted` returns new vessels, the agent registers them with the module (`Command::Vessel`, with

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Fills the fdstore: has each resource create its open files in the restore helper.
 
-use crate::engine::fdstore::FdStore;
-use crate::engine::fdstore::FileRestorer;
-use crate::registry;
-use crate::registry::stage;
 use pmig_host::error::VesselError;
+use pmig_resources::engine::fdstore::FdStore;
+use pmig_resources::engine::fdstore::FileRestorer;
+use pmig_resources::registry;
+use pmig_resources::registry::stage;
 use pmig_wire::file::FileKind;
 
 /// Creates all open files of the tree, except those that refer to its processes.

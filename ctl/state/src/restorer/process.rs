@@ -1,33 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the core of one process in its vessel: memory, file descriptors, signals, limits and credentials.
 
-use crate::engine::fdstore::FdStore;
-use crate::image;
-use crate::image::process::Image;
-use crate::image::ranges;
-use crate::image::thread::ThreadImage;
-use crate::image::tree::Tree;
-use crate::memory::staging::huge_pages;
-use crate::memory::staging::mappings;
-use crate::memory::staging::reshape;
-use crate::registry::stage;
-use crate::resources::aio;
-use crate::resources::fdtable;
-use crate::resources::locks;
-use crate::resources::mempolicy;
-use crate::resources::mm;
-use crate::resources::mm::pkeys;
-use crate::resources::threads;
-use crate::resources::threads::affinity;
-use crate::resources::timers;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::syscall_list::What;
-use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_image::process::Image;
+use pmig_image::ranges;
+use pmig_image::thread::ThreadImage;
+use pmig_image::tree::Tree;
+use pmig_memory::staging::huge_pages;
+use pmig_memory::staging::mappings;
+use pmig_memory::staging::reshape;
+use pmig_resources::aio;
+use pmig_resources::engine::fdstore::FdStore;
+use pmig_resources::fdtable;
+use pmig_resources::locks;
+use pmig_resources::mempolicy;
+use pmig_resources::mm;
+use pmig_resources::mm::pkeys;
+use pmig_resources::registry::stage;
+use pmig_resources::threads;
+use pmig_resources::threads::affinity;
+use pmig_resources::timers;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
 use pmig_sys::procfs;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::syscall_list::What;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::RESET_ON_FORK;
@@ -54,7 +53,7 @@ pub(crate) fn fill(
         None => None,
     };
     pkeys::take(vessel, tree, image)?;
-    let common = |parent| image::cow::in_common(parent, image);
+    let common = |parent| pmig_image::cow::in_common(parent, image);
     let staged = mappings::kept(staged, &image.vmas);
     let kept = parent.map_or_else(
         || ranges::join([mappings::addresses(&staged), premapped].concat()),

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The vessels of a test.
 
-use crate::files::staging::StagedFiles;
-use crate::image::tree::Tree;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_files::staging::StagedFiles;
 use pmig_host::error::VesselError;
+use pmig_image::tree::Tree;
 use pmig_sys::process;
+use pmig_vessels::spawn_options::SpawnOptions;
 use std::fs;
 use std::os::fd::AsFd;
 

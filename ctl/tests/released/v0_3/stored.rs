@@ -4,9 +4,9 @@
 use super::file;
 use crate::golden;
 use crate::samples::id;
+use pmig_files::undo_log::UndoLog;
 use pmig_net::trust::Trust;
 use pmig_proto::MigrationId;
-use pmig_state::undo_log::UndoLog;
 use std::fs;
 
 #[test]

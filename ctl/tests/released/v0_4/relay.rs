@@ -4,6 +4,8 @@
 use super::file;
 use crate::golden;
 use crate::v0_3::relay::*;
+use pmig_image::homefs::NetworkMount;
+use pmig_image::homefs::View;
 use pmig_relay::files::*;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox::Order;
@@ -11,8 +13,6 @@ use pmig_relay::message::Event;
 use pmig_relay::message::Message;
 use pmig_relay::program;
 use pmig_relay::setup::Setup;
-use pmig_state::image::homefs::NetworkMount;
-use pmig_state::image::homefs::View;
 
 fn stand_in() -> StandIn {
     StandIn {

@@ -13,7 +13,7 @@ use nix::sys::epoll::EpollFlags;
 use pmig_discovery::Openings;
 use pmig_proto::Role;
 use pmig_relay::poll;
-use pmig_state::resources::ties::forwarding::port::Port;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;

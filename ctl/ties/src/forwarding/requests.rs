@@ -10,7 +10,7 @@ use pmig_host::stored_process::Process;
 use pmig_proto::printable;
 use pmig_proto::Forwarding;
 use pmig_proto::TieReport;
-use pmig_state::resources::ties::forwarding::port::Port;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;

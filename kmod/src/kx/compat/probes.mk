@@ -87,7 +87,7 @@ endif
 # The provided buffers of io_uring are moved where they have the structures that the module knows, and refused elsewhere.
 pmig_has += $(if $(and $(filter HAS_RING_REGIONS,$(pmig_has)),$(call pmig_probe,NBUFS,nbufs,io_uring/kbuf.h)),MOVES_PROVIDED_BUFFERS)
 
-# What the agent must not try to restore (ctl/state/src/compat/kernel_features.rs).
+# What the agent must not try to restore (ctl/state/compat/src/kernel_features.rs).
 pmig_undefined = $(foreach name,$(2),$(if $(call pmig_probe,NAME,$(name),include/uapi/linux/$(1)),,$(name)))
 pmig_unsupported := $(if $(CONFIG_IO_URING),,io_uring) $(if $(CONFIG_SECURITY_LANDLOCK),,Landlock) \
 	$(call pmig_undefined,io_uring.h,IORING_SETUP_HYBRID_IOPOLL IORING_SETUP_CQE_MIXED IORING_SETUP_SQE_MIXED \

@@ -11,24 +11,24 @@ use crate::host::destination::VesselSession;
 use crate::machine::Captured;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::namespaces::NamespaceImage;
+use pmig_image::tree::Tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_relay::mailbox::Order;
+use pmig_resources::cgroup;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::container::renumber;
+use pmig_resources::host_check;
+use pmig_resources::mounts::nodes;
+use pmig_resources::netns::nftables;
+use pmig_resources::private_copies::transfer::Ask;
 use pmig_runtime::created::place_layer;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::host_check;
-use pmig_state::image::capture_mode::CaptureMode;
-use pmig_state::image::namespaces::NamespaceImage;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::cgroup;
-use pmig_state::resources::container::renumber;
-use pmig_state::resources::mounts::nodes;
-use pmig_state::resources::netns::nftables;
-use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
-use pmig_state::vessels::spawn_options::PidNamespaceMode;
 use pmig_ties::forwarding::takeover;
+use pmig_vessels::spawn_options::PidNamespaceMode;
 
 impl HostDestination {
     /// See [`crate::machine::Destination::build`].

@@ -3,11 +3,11 @@
 
 use crate::host::destination::HostDestination;
 use crate::policy::Allowance;
+use pmig_image::tree::Tree;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::cgroup::prepare::PreparedCgroup;
-use pmig_state::vessels::spawn_options::SpawnOptions;
+use pmig_resources::cgroup::prepare::PreparedCgroup;
+use pmig_vessels::spawn_options::SpawnOptions;
 
 /// Creates the tree's own cgroup, or returns a note on why that failed.
 pub(super) fn prepare_group(

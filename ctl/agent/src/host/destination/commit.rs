@@ -8,14 +8,14 @@ use crate::host::destination::VesselSession;
 use crate::host::parked::unrecorded;
 use crate::host::parked::HostParked;
 use crate::machine::Destination;
+use pmig_files::undo_log::UndoLog;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
+use pmig_resources::engine::proxy::StartedProxy;
+use pmig_resources::undo;
 use pmig_runtime::runtime::Entries;
 use pmig_state::capture::leftovers::Leftovers;
-use pmig_state::engine::proxy::StartedProxy;
-use pmig_state::undo;
-use pmig_state::undo_log::UndoLog;
 use pmig_ties::transition::Transition;
 use std::io;
 

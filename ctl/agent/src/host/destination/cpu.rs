@@ -4,13 +4,13 @@
 use crate::host::common::failure;
 use crate::host::common::reports;
 use crate::plan::ArrivalPlan;
+use pmig_compat::cpu::CpuFacts;
+use pmig_compat::cpu_use;
+use pmig_compat::facts::HostFacts;
+use pmig_image::tree::Tree;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::compat::cpu::CpuFacts;
-use pmig_state::compat::cpu_use;
-use pmig_state::compat::facts::HostFacts;
-use pmig_state::image::tree::Tree;
 use pmig_state::restorer::tree_restorer::loader;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 

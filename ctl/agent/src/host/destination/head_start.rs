@@ -10,14 +10,14 @@ use crate::host::destination::HostDestination;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Stream;
 use crate::plan::ArrivalPlan;
+use pmig_image::data;
+use pmig_image::siblings;
+use pmig_memory::precopy::order::Order;
+use pmig_memory::precopy::receive::PrecopiedPages;
+use pmig_memory::staging::vessels::StagingVessels;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::image::data;
-use pmig_state::image::siblings;
-use pmig_state::memory::precopy::order::Order;
-use pmig_state::memory::precopy::receive::PrecopiedPages;
-use pmig_state::memory::staging::vessels::StagingVessels;
 
 /// See [`crate::machine::Machine::allows_head_start`].
 pub(crate) fn is_allowed(

@@ -12,18 +12,18 @@ use pmig_host::paths::path_of;
 use pmig_host::process::cgroup_directory;
 use pmig_host::process::CGROUPS;
 use pmig_host::view;
+use pmig_image::membership::CgroupPath;
+use pmig_image::ranges;
+use pmig_image::tree::Tree;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_runtime::systemd::scope::Purpose;
-use pmig_state::image::membership::CgroupPath;
-use pmig_state::image::ranges;
-use pmig_state::image::tree::Tree;
-use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::names;
 use pmig_sys::sync::lock;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::pages::PageRange;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -340,7 +340,7 @@ impl Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_state::image::membership::CgroupMember;
+    use pmig_image::membership::CgroupMember;
     use std::fs;
 
     #[test]

@@ -7,10 +7,10 @@ use crate::survey::Survey;
 use pmig_discovery::surroundings;
 use pmig_host::found::Found;
 use pmig_host::surroundings::Surroundings;
+use pmig_image::data;
+use pmig_image::inet::address_of;
+use pmig_image::tree::Tree;
 use pmig_runtime::lifecycle;
-use pmig_state::image::data;
-use pmig_state::image::inet::address_of;
-use pmig_state::image::tree::Tree;
 use pmig_switchover::Workloads;
 use pmig_wire::inet::property::OWN_PORT;
 use std::io;
@@ -88,7 +88,7 @@ pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<F
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_state::image::inet::InetSocketImage;
+    use pmig_image::inet::InetSocketImage;
     use pmig_wire::inet::InetSocket;
     use std::net::UdpSocket;
     use zerocopy::FromZeros;

@@ -6,7 +6,7 @@ use crate::machine::Machine;
 use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
-use pmig_state::resources::siblings;
+use pmig_resources::siblings;
 use pmig_switchover::Workloads;
 use std::net::IpAddr;
 

@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::common::reports;
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
+use pmig_compat::vdso;
 use pmig_core::obstacle;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::Obstacle;
@@ -13,15 +14,14 @@ use pmig_host::process;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::view::NamespaceView;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::tree::Tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_resources::codec::tree::TreeCodec;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_state::admission::records;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::compat::vdso;
-use pmig_state::image::capture_mode::CaptureMode;
-use pmig_state::image::tree::Tree;
 
 impl HostMachine {
     /// Returns the obstacles to the running or `frozen` processes in `records`.

@@ -15,37 +15,36 @@ use crate::host::source::ties::SourceTies;
 use crate::host::source::HostSource;
 use crate::machine::Captured;
 use crate::retry;
+use pmig_files::undo_log::network::HostVeth;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::data;
+use pmig_image::page_scan;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_memory::fragmentation;
+use pmig_memory::postcopy::selection;
+use pmig_memory::precopy::rounds;
+use pmig_memory::precopy::rounds::CleanPages;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::cpu_origin;
+use pmig_resources::file_rules::runtime_files;
+use pmig_resources::files;
+use pmig_resources::ghost_files;
+use pmig_resources::ghost_files::capture::Content;
+use pmig_resources::mounts::binds;
+use pmig_resources::mounts::saved_binds;
+use pmig_resources::pipe;
+use pmig_resources::service::activation;
+use pmig_resources::vdso;
 use pmig_state::admission::records;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
-use pmig_state::codec::tree::TreeCodec;
-use pmig_state::image;
-use pmig_state::image::capture_mode::CaptureMode;
-use pmig_state::image::data;
-use pmig_state::image::process::Image;
-use pmig_state::image::tree::Tree;
-use pmig_state::memory::fragmentation;
-use pmig_state::memory::postcopy::selection;
-use pmig_state::memory::precopy::rounds;
-use pmig_state::memory::precopy::rounds::CleanPages;
-use pmig_state::page_scan;
-use pmig_state::resources::cpu_origin;
-use pmig_state::resources::file_rules::runtime_files;
-use pmig_state::resources::files;
-use pmig_state::resources::ghost_files;
-use pmig_state::resources::ghost_files::capture::Content;
-use pmig_state::resources::mounts::binds;
-use pmig_state::resources::mounts::saved_binds;
-use pmig_state::resources::pipe;
-use pmig_state::resources::service::activation;
-use pmig_state::resources::vdso;
-use pmig_state::undo_log::network::HostVeth;
-use pmig_state::vessels::restore_plan::RestorePlan;
 use pmig_sys::kernel::Kernel;
+use pmig_vessels::restore_plan::RestorePlan;
 use pmig_wire::inet::MovedAddress;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -155,14 +154,14 @@ impl HostSource {
     /// Stops their traffic, and has the module capture them.
     fn read_records(&mut self) -> Result<Tree, Failure> {
         let (addresses, frozen) = (moving_addresses(&self.survey), &mut self.frozen);
-        if image::siblings::has_addresses(&self.survey) {
+        if pmig_image::siblings::has_addresses(&self.survey) {
             // The other end of a connection may be in a sibling, which is captured at another time.
             let has_siblings = self.survey.has_siblings() && self.survey.network.is_some();
             let loopback = [
                 IpAddr::from(Ipv4Addr::LOCALHOST),
                 Ipv6Addr::LOCALHOST.into(),
             ]
-            .map(image::inet::to_wire);
+            .map(pmig_image::inet::to_wire);
             let loopback =
                 loopback
                     .into_iter()

@@ -18,9 +18,9 @@ use pmig_host::workload::Workload;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_resources::container::codec;
+use pmig_resources::mounts::binds;
 use pmig_state::checkpoint::data;
-use pmig_state::resources::container::codec;
-use pmig_state::resources::mounts::binds;
 use std::path::Path;
 
 const BACK_UP: &str = "back it up yourself, and list it under [leave-dirs] in pmig.toml";

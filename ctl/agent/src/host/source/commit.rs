@@ -14,12 +14,11 @@ use pmig_host::addresses::InterfaceAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
+use pmig_resources::undo;
 use pmig_runtime::adapters;
 use pmig_runtime::lifecycle::supervisor::LateClients;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
-use pmig_state::image;
-use pmig_state::undo;
 use pmig_ties::transition::Transition;
 use pmig_wire::inet::OUTSIDE;
 
@@ -98,7 +97,7 @@ impl HostSource {
     fn late_clients(&self) -> Option<LateClients> {
         Some(LateClients {
             container: self.departure.container.clone()?,
-            has_launcher: image::data::workload(&self.survey)
+            has_launcher: pmig_image::data::workload(&self.survey)
                 .is_some_and(|workload| workload.launcher.is_some()),
             idle_at: self.departure.idle_at,
         })
@@ -110,12 +109,12 @@ impl HostSource {
         let moving: Vec<_> = moving
             .filter(|one| self.survey.network.is_none() || one.flags.get() & OUTSIDE != 0)
             .collect();
-        if moving.is_empty() || !image::siblings::assigns_addresses(&self.survey) {
+        if moving.is_empty() || !pmig_image::siblings::assigns_addresses(&self.survey) {
             return Ok(Vec::new());
         }
         let mut here = addresses::all().map_err(pmig_proto::system_error("addresses"))?;
         here.retain(|one| {
-            let address = image::inet::to_wire(one.address);
+            let address = pmig_image::inet::to_wire(one.address);
             moving
                 .iter()
                 .any(|moved| (moved.family.get(), moved.address) == address)

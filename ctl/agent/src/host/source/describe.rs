@@ -6,20 +6,20 @@ use crate::host::common::failure;
 use crate::host::source::admission::view_of;
 use pmig_host::view::NamespaceView;
 use pmig_host::view::NamespaceViewGuard;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::tree::Tree;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::SurveyOptions;
+use pmig_resources::cpu_origin;
+use pmig_resources::inet;
+use pmig_resources::mounts::saved_binds;
+use pmig_resources::name_services;
+use pmig_resources::siblings;
+use pmig_resources::unix::in_flight;
 use pmig_runtime::container::image::Container;
 use pmig_state::capture;
-use pmig_state::image::capture_mode::CaptureMode;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::cpu_origin;
-use pmig_state::resources::inet;
-use pmig_state::resources::mounts::saved_binds;
-use pmig_state::resources::name_services;
-use pmig_state::resources::siblings;
-use pmig_state::resources::unix::in_flight;
 use pmig_sys::kernel::Kernel;
 
 /// The steps in which a survey decides what moves, and a capture follows it.

@@ -4,13 +4,13 @@
 use crate::host::streams::lost;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
+use pmig_memory::page_store::PageStore;
+use pmig_memory::postcopy::request::ProcessMemory;
+use pmig_memory::precopy::order::Order;
+use pmig_memory::precopy::rounds::PrecopyProcess;
 use pmig_net::transport::compression::compression_pays;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::memory::page_store::PageStore;
-use pmig_state::memory::postcopy::request::ProcessMemory;
-use pmig_state::memory::precopy::order::Order;
-use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::pages::PageRange;
 use pmig_wire::PAGE_SIZE;

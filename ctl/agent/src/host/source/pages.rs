@@ -11,13 +11,13 @@ use crate::host::source::HostSource;
 use crate::host::source::BATCH_BYTES;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
+use pmig_files::stream;
+use pmig_image::ranges;
+use pmig_image::tree::Tree;
+use pmig_memory::postcopy::request::ProcessMemory;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::files::stream;
-use pmig_state::image::ranges;
-use pmig_state::image::tree::Tree;
-use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::PageTotals;
 
 impl HostSource {

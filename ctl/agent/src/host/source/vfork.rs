@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tracks `vfork` children that have not called `execve` yet. Their parents cannot be frozen until they do.
 
-use pmig_state::image::tree::Tree;
+use pmig_image::tree::Tree;
 use pmig_wire::process::facts;
 use pmig_wire::process::Process;
 use pmig_wire::record::Kind;
@@ -92,8 +92,8 @@ fn of_records(records: &[u8]) -> BTreeSet<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_state::codec::tree::TreeCodec;
-    use pmig_state::image::process::Image;
+    use pmig_image::process::Image;
+    use pmig_resources::codec::tree::TreeCodec;
 
     fn family(is_child: bool) -> Tree {
         let mut child = Image::empty(8);

@@ -25,7 +25,7 @@ use pmig_host::workload::Workload;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_replica::Error;
-use pmig_state::resources::data::resource::workload_among;
+use pmig_resources::data::resource::workload_among;
 use pmig_switchover::Workloads;
 use std::fmt::Display;
 use std::io;

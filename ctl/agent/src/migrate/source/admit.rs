@@ -22,6 +22,7 @@ use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::source;
 use pmig_core::phase::Phase;
+use pmig_files::digests;
 use pmig_host::found::Found;
 use pmig_net::link::Link;
 use pmig_net::transport::Connection;
@@ -33,7 +34,6 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
-use pmig_state::files::digests;
 use std::net::IpAddr;
 use std::net::TcpStream;
 

@@ -15,6 +15,7 @@ use crate::migrate::source::Tuning;
 use crate::peer::connect_for;
 use crate::plan::Plan;
 use pmig_core::phase::Phase;
+use pmig_memory::strategy;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -23,7 +24,6 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Precopied;
 use pmig_proto::Purpose;
-use pmig_state::memory::strategy;
 use pmig_sys::kernel::PageTotals;
 use std::time::Duration;
 

@@ -13,6 +13,8 @@ use crate::migrate::source::Transferred;
 use crate::migrate::source::Tuning;
 use indicatif::HumanBytes;
 use pmig_core::obstacle::destination::SHARE_SERVED;
+use pmig_memory::strategy;
+use pmig_memory::strategy::Strategy;
 use pmig_proto::printable;
 use pmig_proto::Abort;
 use pmig_proto::Failure;
@@ -21,9 +23,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Ready;
 use pmig_proto::StrategyName;
-use pmig_state::memory::strategy;
-use pmig_state::memory::strategy::Strategy;
-use pmig_state::resources::ties::notes::drop_after_homecoming;
+use pmig_resources::ties::notes::drop_after_homecoming;
 
 /// The note on a homecoming.
 const CAME_HOME: &str = "the process has taken its deputy's place, and is no longer relayed";

@@ -15,6 +15,7 @@ use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
 use pmig_core::phase::Phase;
+use pmig_memory::postcopy::server::PageServer;
 use pmig_net::link::Link;
 use pmig_net::transport::Connection;
 use pmig_proto::Capture;
@@ -24,7 +25,6 @@ use pmig_proto::Progress;
 use pmig_proto::Purpose;
 use pmig_proto::Ready;
 use pmig_proto::Wanted;
-use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::kernel::PageTotals;
 
 impl SourceRun<'_> {

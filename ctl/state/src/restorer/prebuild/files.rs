@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Opens read-only files before the freeze, and finds them again in the frozen tree, whose file IDs differ.
 
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
-use crate::files::staging::StagedFiles;
-use crate::image::data::is_replicated;
-use crate::image::file::OpenFile;
-use crate::image::tree::Tree;
-use crate::parallel;
-use crate::resources::files;
-use crate::vessels::batch::BATCH;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::vessel::Vessel;
+use pmig_files::staging::StagedFiles;
 use pmig_host::error::VesselError;
+use pmig_image::data::is_replicated;
+use pmig_image::file::OpenFile;
+use pmig_image::parallel;
+use pmig_image::tree::Tree;
+use pmig_resources::engine::fdstore::FileRestorer;
+use pmig_resources::engine::needs::Needs;
+use pmig_resources::files;
 use pmig_sys::file::Status;
 use pmig_sys::file::STATX_MASK;
 use pmig_sys::file::STATX_SIZE;
 use pmig_sys::procfs;
+use pmig_vessels::batch::BATCH;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;

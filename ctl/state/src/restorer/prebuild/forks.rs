@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the processes that can be forked before all other steps of the fork plan.
 
-use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::vessels::fork_planner::model::Plan;
-use crate::vessels::fork_planner::model::PlanProcess;
-use crate::vessels::fork_planner::model::Step;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_vessels::fork_planner::model::Plan;
+use pmig_vessels::fork_planner::model::PlanProcess;
+use pmig_vessels::fork_planner::model::Step;
 use pmig_wire::process::Sharing;
 use std::collections::HashSet;
 use zerocopy::FromZeros;
@@ -98,7 +98,7 @@ pub(crate) fn early<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vessels::restore_plan::RestorePlan;
+    use pmig_vessels::restore_plan::RestorePlan;
 
     /// Returns the PID and `leads` of the early forks among processes that are given as PID, parent and session.
     fn early_of(all: &[[u32; 3]], unwanted: u32) -> Vec<(u32, bool)> {

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Maps preopened files before the freeze.
 
-use crate::image::process::Image;
-use crate::image::ranges;
-use crate::resources::mm;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_image::process::Image;
+use pmig_image::ranges;
+use pmig_resources::mm;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::collections::BTreeSet;

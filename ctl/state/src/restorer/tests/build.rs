@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the mappings, file descriptors and address space boundaries of real vessels.
 
-use crate::fixtures::*;
-use crate::image::pipe::PipeBytes;
-use crate::image::unix::UnixQueuedMessage;
-use crate::image::unix::UnixSocketImage;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
+use pmig_image::pipe::PipeBytes;
+use pmig_image::unix::UnixQueuedMessage;
+use pmig_image::unix::UnixSocketImage;
 use pmig_sys::file;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;

@@ -1,31 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Each test describes files of its own process, and then changes them to what a destination would have.
 
-use crate::codec::tree::TreeCodec;
-use crate::engine::resource::Leftover;
-use crate::files::digests;
-use crate::files::manifest;
-use crate::fixtures;
-use crate::host_check;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::capture_mode::CaptureMode::Frozen;
-use crate::image::capture_mode::CaptureMode::Running;
-use crate::image::file_rules::fingerprint;
-use crate::image::file_rules::rule;
-use crate::image::file_rules::FileRules;
-use crate::image::file_rules::Rule;
-use crate::image::mounts::MountPoint;
-use crate::image::tree::Tree;
-use crate::resources::file_rules::capture;
-use crate::resources::file_rules::create;
-use crate::resources::file_rules::listing;
-use crate::resources::file_rules::runtime_files;
-use crate::resources::file_rules::shared_memory;
 use crate::restorer::testing;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_files::digests;
+use pmig_files::manifest;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::capture_mode::CaptureMode::Frozen;
+use pmig_image::capture_mode::CaptureMode::Running;
+use pmig_image::file_rules::fingerprint;
+use pmig_image::file_rules::rule;
+use pmig_image::file_rules::FileRules;
+use pmig_image::file_rules::Rule;
+use pmig_image::mounts::MountPoint;
+use pmig_image::tree::Tree;
 use pmig_proto::CopyMode;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::engine::resource::Leftover;
+use pmig_resources::file_rules::capture;
+use pmig_resources::file_rules::create;
+use pmig_resources::file_rules::listing;
+use pmig_resources::file_rules::runtime_files;
+use pmig_resources::file_rules::shared_memory;
+use pmig_resources::host_check;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::ghost_files::CONTENTS_UNTRACED;
@@ -50,7 +49,7 @@ fn workload(pid: u32, data: &[&Path]) -> Tree {
         seen_at: vec![path.into()],
         ..DataItem::default()
     };
-    let mut tree = fixtures::image(pid);
+    let mut tree = pmig_fixtures::image(pid);
     let items = data.iter().map(item).collect();
     tree.workload = Some(Workload {
         items,
@@ -61,8 +60,8 @@ fn workload(pid: u32, data: &[&Path]) -> Tree {
 
 fn hold(tree: &mut Tree, kind: FileKind, path: &Path, flags: u32) -> TestResult<File> {
     let file = File::open(path)?;
-    let id = fixtures::add_file(tree, kind, path, flags);
-    fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
+    let id = pmig_fixtures::add_file(tree, kind, path, flags);
+    pmig_fixtures::add_descriptor(&mut tree.processes[0], file.as_raw_fd() as u32, id, 0);
     Ok(file)
 }
 
@@ -80,9 +79,9 @@ fn refusals(tree: &Tree, mode: CaptureMode, survey: Option<&Tree>) -> Vec<String
 /// Describes a workload that has written `text` to `path`, and sees the host's logs at `logs`.
 fn logger(logs: &Path, path: &Path, text: &str, flags: u32) -> TestResult<Tree> {
     fs::write(path, text)?;
-    let mut tree = workload(fixtures::free_pid(1), &[]);
-    let id = fixtures::add_file(&mut tree, FileKind::Regular, path, open::WRITE | flags);
-    fixtures::add_descriptor(&mut tree.processes[0], 3, id, 0);
+    let mut tree = workload(pmig_fixtures::free_pid(1), &[]);
+    let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, path, open::WRITE | flags);
+    pmig_fixtures::add_descriptor(&mut tree.processes[0], 3, id, 0);
     tree.files[0].file.position.set(text.len() as u64);
     tree.mounts.push(MountPoint {
         source: MountSource::Bind,
@@ -109,7 +108,7 @@ fn restore_and_log(tree: &Tree) -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_service_appends_to_the_log_of_the_destination() -> TestResult {
-    let logs = fixtures::directory();
+    let logs = pmig_fixtures::directory();
     let path = logs.path().join("log");
     for flags in [0, open::APPEND, open::APPEND | open::READ] {
         let tree = logger(logs.path(), &path, "source\n", flags)?;
@@ -123,7 +122,7 @@ fn a_service_appends_to_the_log_of_the_destination() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_missing_log_is_created_as_on_the_source() -> TestResult {
-    let logs = fixtures::directory();
+    let logs = pmig_fixtures::directory();
     let (directory, path) = (logs.path().join("web"), logs.path().join("web/log"));
     fs::create_dir(&directory)?;
     fs::write(&path, "")?;
@@ -148,7 +147,7 @@ fn a_missing_log_is_created_as_on_the_source() -> TestResult {
 
 #[test]
 fn a_binlog_and_its_index_are_no_logs() -> TestResult {
-    let logs = fixtures::directory();
+    let logs = pmig_fixtures::directory();
     let path = logs.path().join("mysql-bin");
     for (text, flags) in [("bin\x0f\x01\0\0\0", 0), ("mysql-bin.000001\n", open::READ)] {
         let tree = logger(logs.path(), &path, text, flags)?;
@@ -170,8 +169,7 @@ fn data_among_logs_is_compared_by_its_contents() -> TestResult {
         open::READ | open::WRITE,
     )?;
     let id = tree.files[0].id();
-    tree.file_rules
-        .add(id, Rule::DataAmongLogs);
+    tree.file_rules.add(id, Rule::DataAmongLogs);
     digests::describe(&mut tree, Running)?;
     let tree = Tree::from_records(&tree.to_records())?;
     unpack(&path, "bin.1", 5)?;
@@ -187,20 +185,20 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
         let directory = tempfile::tempdir_in("/var/tmp")?;
         let (path, mut tree) = (
             directory.path().join("input"),
-            testing::image(std::process::id()),
+            pmig_fixtures::image(std::process::id()),
         );
         unpack(&path, "same", 4)?;
-        tree.copied.roots.push(crate::image::trees::Root {
+        tree.copied.roots.push(pmig_image::trees::Root {
             path: directory.path().as_os_str().as_bytes().to_vec(),
             is_optional,
             is_shared: false,
         });
-        crate::files::trees::capture::list(&mut tree, Running)?;
+        pmig_files::trees::capture::list(&mut tree, Running)?;
         manifest::describe(&mut tree, CopyMode::Update, Running)?;
         // As after a survey that has spent its budget, and with the ctime of another host.
         let (id, unread) = (tree.files[0].id(), Rule::Contents(Default::default()));
         tree.file_rules.add(id, unread);
-        let found = restorer::check(&tree, Running, 0);
+        let found = host_check::check(&tree, Running, 0);
         let found = found
             .iter()
             .find(|finding| finding.code == code)
@@ -211,7 +209,7 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
             ..pmig_host::found::Found::process(&pmig_core::obstacle::destination::FILE_NEWER)
                 .report()
         };
-        digests::read_refused(&tree.to_records(), &[report]);
+        digests::read_refused(|| Some(tree.clone()), &[report]);
         digests::describe(&mut tree, Running)?;
         unpack(&path, "same", 4)?;
         assert_eq!(refusals(&tree, Running, None), [""; 0]);
@@ -221,7 +219,7 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
 
 #[test]
 fn data_is_checked_after_the_freeze_by_its_size() -> TestResult {
-    let data = fixtures::directory();
+    let data = pmig_fixtures::directory();
     let path = data.path().join("table");
     fs::write(&path, "rows")?;
     let mut tree = workload(std::process::id(), &[data.path()]);
@@ -238,7 +236,7 @@ fn content_decides_about_a_file_with_another_mtime() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let path = directory.path().join("input");
     fs::write(&path, "same")?;
-    let mut tree = fixtures::image(std::process::id());
+    let mut tree = pmig_fixtures::image(std::process::id());
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
     tree.files[0].file.mtime_seconds.set(1);
     assert_eq!(refusals(&tree, Running, None), ["file-differs"]);
@@ -271,7 +269,7 @@ fn equal_size_and_mtime_do_not_make_the_same_file() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        fixtures::image(std::process::id()),
+        pmig_fixtures::image(std::process::id()),
     );
     unpack(&path, "1.0.1", 5)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -300,7 +298,7 @@ fn a_file_that_was_not_read_is_trusted_only_as_the_same_inode() -> TestResult {
     ] {
         let (path, mut tree) = (
             directory.path().join("input"),
-            fixtures::image(std::process::id()),
+            pmig_fixtures::image(std::process::id()),
         );
         let earlier = tree.clone();
         unpack(&path, "", 2 << 30)?;
@@ -322,7 +320,7 @@ fn a_hole_equals_written_zeros() -> TestResult {
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        fixtures::image(std::process::id()),
+        pmig_fixtures::image(std::process::id()),
     );
     unpack(&path, "head", 300_000)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -343,7 +341,7 @@ fn no_digest_stands_for_a_written_file_on_tmpfs() -> TestResult {
     let directory = tempfile::tempdir_in("/dev/shm")?;
     let (path, mut tree) = (
         directory.path().join("state"),
-        fixtures::image(std::process::id()),
+        pmig_fixtures::image(std::process::id()),
     );
     unpack(&path, "state", 5)?;
     let _file = hold(
@@ -362,7 +360,7 @@ fn a_freeze_reads_no_large_file_but_knows_what_the_survey_has_read() -> TestResu
     let directory = tempfile::tempdir_in("/var/tmp")?;
     let (path, mut tree) = (
         directory.path().join("input"),
-        fixtures::image(std::process::id()),
+        pmig_fixtures::image(std::process::id()),
     );
     unpack(&path, "", 17 << 20)?;
     let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
@@ -411,7 +409,7 @@ fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn pid_files_tell_whose_a_directory_is() -> TestResult {
-    let run = fixtures::directory();
+    let run = pmig_fixtures::directory();
     fs::set_permissions(run.path(), fs::Permissions::from_mode(0o755))?;
     for (name, text, expected) in [
         ("secret", "7", false),
@@ -472,7 +470,7 @@ fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
     let (here, there) = (numbered(0..50)?, tempfile::tempdir_in("/var/tmp")?);
     (0..50).try_for_each(|number| fs::write(there.path().join(number.to_string()), ""))?;
     for (from, to) in [(&here, &there), (&there, &here)] {
-        let (tree, _) = after_reading(fixtures::image(std::process::id()), from.path(), 52)?;
+        let (tree, _) = after_reading(pmig_fixtures::image(std::process::id()), from.path(), 52)?;
         assert_eq!(rule(&tree, 1), Some(&Rule::Listed));
         let (to, position) = (File::open(to)?, tree.files[0].file.position.get());
         let end = listing::locate(&to, &Rule::Listed, position)?.ok_or("no position")?;
@@ -484,7 +482,7 @@ fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
 #[test]
 fn a_bare_position_of_a_checkpoint_holds_only_in_its_own_directory() -> TestResult {
     let (saved, other) = (numbered(0..50)?, numbered((0..50).rev())?);
-    let (mut tree, _) = after_reading(fixtures::image(std::process::id()), saved.path(), 20)?;
+    let (mut tree, _) = after_reading(pmig_fixtures::image(std::process::id()), saved.path(), 20)?;
     let mut is_refused = |directory: &Path, position: Option<u64>| {
         tree.file_rules = FileRules::default();
         tree.files[0].path = directory.as_os_str().as_bytes().to_vec();
@@ -504,15 +502,15 @@ fn a_bare_position_of_a_checkpoint_holds_only_in_its_own_directory() -> TestResu
 #[test]
 fn a_listing_whose_order_will_change_is_refused() -> TestResult {
     let (data, pid) = (numbered(0..50)?, std::process::id());
-    let mut checkpoint = fixtures::image(pid);
+    let mut checkpoint = pmig_fixtures::image(pid);
     checkpoint.copied.is_checkpoint = true;
-    checkpoint.copied.roots.push(crate::image::trees::Root {
+    checkpoint.copied.roots.push(pmig_image::trees::Root {
         path: data.path().as_os_str().as_bytes().to_vec(),
         is_optional: false,
         is_shared: false,
     });
     for tree in [
-        fixtures::image(pid),
+        pmig_fixtures::image(pid),
         workload(pid, &[data.path()]),
         checkpoint,
     ] {
@@ -528,7 +526,7 @@ fn a_listing_whose_order_will_change_is_refused() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
-    let (saved, mut tree) = (numbered(0..5000)?, fixtures::image(std::process::id()));
+    let (saved, mut tree) = (numbered(0..5000)?, pmig_fixtures::image(std::process::id()));
     tree.copied.is_checkpoint = true;
     let (tree, unread) = after_reading(tree, saved.path(), 2500)?;
     assert_eq!(codes(listing::refusals(&tree, false)), [""; 0]);
@@ -536,10 +534,10 @@ fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
         codes(listing::refusals(&tree, true)),
         ["directory-half-read"]
     );
-    let mut restored = fixtures::image(fixtures::free_pid(1));
+    let mut restored = pmig_fixtures::image(pmig_fixtures::free_pid(1));
     restored.file_rules = tree.file_rules.clone();
     restored.files = tree.files.clone();
-    fixtures::add_descriptor(&mut restored.processes[0], 7, 1, 0);
+    pmig_fixtures::add_descriptor(&mut restored.processes[0], 7, 1, 0);
     let decoded = Tree::from_records(&restored.to_records())?;
     assert_eq!(rule(&decoded, 1), rule(&tree, 1));
 
@@ -570,12 +568,12 @@ fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestResult {
-    let (run, pid) = (fixtures::directory(), std::process::id());
+    let (run, pid) = (pmig_fixtures::directory(), std::process::id());
     let at = |name: &str| run.path().join(name);
     fs::create_dir_all(at("unit/empty"))?;
     fs::create_dir(at("shared"))?;
     fs::write(at("unit/state"), "state")?;
-    let alternatives = fixtures::directory();
+    let alternatives = pmig_fixtures::directory();
     let detour = alternatives.path().join("alias");
     std::os::unix::fs::symlink(at("unit/state"), &detour)?;
     std::os::unix::fs::symlink(&detour, at("unit/alias"))?;

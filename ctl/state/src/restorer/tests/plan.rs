@@ -2,14 +2,14 @@
 //! Tests that the fork plan recreates any reachable process tree, in a model of the kernel's rules for parents,
 //! sessions and groups.
 
-use crate::image::process;
-use crate::image::tree;
-use crate::vessels::fork_planner::model::Node;
-use crate::vessels::fork_planner::model::Plan;
-use crate::vessels::fork_planner::model::PlanProcess;
-use crate::vessels::fork_planner::model::Step;
-use crate::vessels::plan::nodes;
-use crate::vessels::plan::plan;
+use pmig_image::process;
+use pmig_image::tree;
+use pmig_vessels::fork_planner::model::Node;
+use pmig_vessels::fork_planner::model::Plan;
+use pmig_vessels::fork_planner::model::PlanProcess;
+use pmig_vessels::fork_planner::model::Step;
+use pmig_vessels::plan::nodes;
+use pmig_vessels::plan::plan;
 use pmig_wire::process::GROUP_OUTSIDE;
 use pmig_wire::process::SESSION_OUTSIDE;
 use proptest::prelude::*;

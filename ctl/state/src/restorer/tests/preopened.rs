@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests files that are opened from the survey, and change on either host before the freeze.
 
-use crate::fixtures::*;
-use crate::image::homefs::HomefsImage;
-use crate::image::homefs::View;
-use crate::image::tree::Tree;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::PidNamespaceMode;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
 use pmig_host::error::VesselError;
+use pmig_image::homefs::HomefsImage;
+use pmig_image::homefs::View;
+use pmig_image::tree::Tree;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_vessels::spawn_options::PidNamespaceMode;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests io_uring instances in real vessels, except for the state that the module restores.
 
-use crate::fixtures::*;
-use crate::image::io_uring::RingImage;
-use crate::image::tree::Tree;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
+use pmig_image::io_uring::RingImage;
+use pmig_image::tree::Tree;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::io_uring::setup;

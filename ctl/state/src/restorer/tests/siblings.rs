@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Links real sockets of this process, described as the module would, and restores them in real vessels.
 
-use crate::codec::tree::TreeCodec;
-use crate::engine::rendezvous::Participant;
-use crate::fixtures::*;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::inet::to_wire;
-use crate::image::inet::InetSocketImage;
-use crate::image::tree::Tree;
-use crate::image::unix::UnixQueuedMessage;
-use crate::image::unix::UnixSocketImage;
-use crate::resources::inet::capture::stranded_sockets;
-use crate::resources::siblings::capture::link;
-use crate::resources::siblings::census::FrozenGroup;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::PidNamespaceMode;
-use crate::vessels::spawn_options::SpawnOptions;
 use nix::sys::stat::fstat;
+use pmig_fixtures::*;
 use pmig_host::error::VesselError;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::workload::Member;
 use pmig_host::workload::Workload;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::inet::to_wire;
+use pmig_image::inet::InetSocketImage;
+use pmig_image::tree::Tree;
+use pmig_image::unix::UnixQueuedMessage;
+use pmig_image::unix::UnixSocketImage;
 use pmig_proto::MigrationId;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::engine::rendezvous::Participant;
+use pmig_resources::inet::capture::stranded_sockets;
+use pmig_resources::siblings::capture::link;
+use pmig_resources::siblings::census::FrozenGroup;
+use pmig_vessels::spawn_options::PidNamespaceMode;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::inet;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the pages to drop in a real vessel.
 
-use crate::fixtures::*;
-use crate::memory::staging::stale::to_drop;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
+use pmig_memory::staging::stale::to_drop;
 use pmig_sys::procfs;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::mm::vma;
 use pmig_wire::PAGE_SIZE;
 use std::fs::File;

@@ -2,11 +2,11 @@
 //! Tests unshared and shared `files_struct` and `fs_struct`. The module is not loaded, so only the records for it are
 //! checked.
 
-use crate::fixtures::*;
-use crate::image::fdtable::UnsharedThread;
-use crate::image::tree::Tree;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
+use pmig_image::fdtable::UnsharedThread;
+use pmig_image::tree::Tree;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileKind;

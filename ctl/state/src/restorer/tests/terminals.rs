@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the ptys of real vessels.
 
-use crate::codec::tree::TreeCodec;
-use crate::fixtures::*;
-use crate::image::tree::Tree;
-use crate::image::tty::TerminalBytes;
 use crate::restorer::testing::*;
-use crate::vessels::spawn_options::PidNamespaceMode;
-use crate::vessels::spawn_options::SpawnOptions;
+use pmig_fixtures::*;
+use pmig_image::tree::Tree;
+use pmig_image::tty::TerminalBytes;
+use pmig_resources::codec::tree::TreeCodec;
+use pmig_vessels::spawn_options::PidNamespaceMode;
+use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::tty::ControllingTerminal;

@@ -2,10 +2,10 @@
 //! Separates the restore helper from a first vessel that becomes one of the processes: an init, or a recalled deputy.
 
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::clone::CloneParams;
-use crate::vessels::clone_flags;
-use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_vessels::clone::CloneParams;
+use pmig_vessels::clone_flags;
+use pmig_vessels::vessel::Vessel;
 
 impl TreeRestorer {
     /// Returns whether the restore helper is still the init of the PID namespace.

@@ -4,15 +4,15 @@
 //! The vessels make the accesses themselves. `/proc/PID/mem` fails on a page that is behind a userfaultfd, and with
 //! `CONFIG_PROC_MEM_FORCE_PTRACE` on one that is read-only.
 
-use crate::arch;
-use crate::compat::cpu::CpuFacts;
-use crate::compat::cpu_use;
-use crate::compat::cpu_use::Vessels;
-use crate::image::tree::Tree;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::syscall_list::What;
+use pmig_compat::arch;
+use pmig_compat::cpu::CpuFacts;
+use pmig_compat::cpu_use;
+use pmig_compat::cpu_use::Vessels;
+use pmig_image::tree::Tree;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::syscall_list::What;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::io;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The steps of the fork plan in which processes get their mappings.
 
-use crate::image::tree::Tree;
-use crate::registry::stage;
-use crate::resources::mm;
 use crate::restorer::prebuild::mappings;
 use crate::restorer::process;
 use crate::restorer::tree_restorer::are_independent;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::fork_planner::model::Step;
 use pmig_host::error::VesselError;
+use pmig_image::tree::Tree;
+use pmig_resources::mm;
+use pmig_resources::registry::stage;
+use pmig_vessels::fork_planner::model::Step;
 use pmig_wire::record::Kind;
 use std::os::fd::OwnedFd;
 

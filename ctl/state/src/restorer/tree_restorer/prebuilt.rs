@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
-use crate::image::file::OpenFile;
-use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::parallel;
-use crate::registry;
-use crate::registry::stage;
 use crate::restorer::prebuild::files::PreopenedFiles;
 use crate::restorer::prebuild::forks;
 use crate::restorer::prebuild::forks::Fork;
 use crate::restorer::prebuild::mappings;
 use crate::restorer::process;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::clone::share;
-use crate::vessels::clone::CloneParams;
-use crate::vessels::distant_pids::DistantPids;
-use crate::vessels::fork_planner::model::Plan;
-use crate::vessels::restore_plan::RestorePlan;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_image::file::OpenFile;
+use pmig_image::parallel;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_resources::registry;
+use pmig_resources::registry::stage;
+use pmig_vessels::clone::share;
+use pmig_vessels::clone::CloneParams;
+use pmig_vessels::distant_pids::DistantPids;
+use pmig_vessels::fork_planner::model::Plan;
+use pmig_vessels::restore_plan::RestorePlan;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
@@ -376,9 +376,9 @@ impl TreeRestorer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::*;
     use crate::restorer::testing::*;
-    use crate::vessels::spawn_options::SpawnOptions;
+    use pmig_fixtures::*;
+    use pmig_vessels::spawn_options::SpawnOptions;
 
     #[test]
     #[ignore = "needs root"]

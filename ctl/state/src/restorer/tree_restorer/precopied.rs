@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The part of a restore that is done during pre-copy.
 
-use crate::image::shmem::Inode;
-use crate::image::tree::Tree;
-use crate::memory::staged::StagedMemory;
 use crate::restorer::tree_restorer::TreeRestorer;
 use pmig_host::error::VesselError;
+use pmig_image::shmem::Inode;
+use pmig_image::tree::Tree;
+use pmig_memory::staged::StagedMemory;
 
 impl TreeRestorer {
     /// Returns the staged memory.

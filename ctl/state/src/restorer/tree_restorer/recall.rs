@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Begins a restore whose first vessel exists already: the deputy of the arriving process, or the placeholder of its container.
 
-use crate::image::tree::Tree;
-use crate::registry;
-use crate::registry::stage;
-use crate::resources::namespaces::users;
-use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::control;
-use crate::vessels::idle::IdleProcess;
-use crate::vessels::layout;
-use crate::vessels::spawn;
-use crate::vessels::spawn::HelperNamespaces;
-use crate::vessels::spawn::Spawned;
-use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
+use pmig_image::tree::Tree;
+use pmig_resources::namespaces::users;
+use pmig_resources::namespaces::users::PreparedUserNamespace;
+use pmig_resources::registry;
+use pmig_resources::registry::stage;
+use pmig_vessels::control;
+use pmig_vessels::idle::IdleProcess;
+use pmig_vessels::layout;
+use pmig_vessels::spawn;
+use pmig_vessels::spawn::HelperNamespaces;
+use pmig_vessels::spawn::Spawned;
+use pmig_vessels::spawn_options::SpawnOptions;
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;

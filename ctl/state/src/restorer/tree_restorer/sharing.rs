@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Takes the vessels from the structures that they were cloned with to their own. The module does what no system call can.
 
-use crate::image::tree::Tree;
-use crate::parallel;
-use crate::registry::stage;
-use crate::resources::fdtable;
-use crate::resources::locks;
-use crate::resources::mempolicy;
 use crate::restorer::process;
 use crate::restorer::tree_restorer::Sharing;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::vessels::fork_planner::model::PlanProcess;
-use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_image::parallel;
+use pmig_image::tree::Tree;
+use pmig_resources::fdtable;
+use pmig_resources::locks;
+use pmig_resources::mempolicy;
+use pmig_resources::registry::stage;
 use pmig_sys::procfs::tasks;
+use pmig_vessels::fork_planner::model::PlanProcess;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
 use std::io;

@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Executes the steps of the fork plan.
 
-use crate::engine::stage::Forked;
-use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::memory::staging::mappings;
-use crate::registry::stage;
-use crate::resources::fdtable;
-use crate::resources::pidns;
 use crate::restorer::tree_restorer::prebuilt::NewVessel;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::Unregistered;
-use crate::vessels::clone::share;
-use crate::vessels::clone::CloneParams;
-use crate::vessels::clone_flags;
-use crate::vessels::fork_planner::model::PlanProcess;
-use crate::vessels::fork_planner::model::Step;
-use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::List;
-use crate::vessels::vessel::Vessel;
 use nix::unistd::getpgid;
 use nix::unistd::Pid;
 use pmig_host::error::VesselError;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_memory::staging::mappings;
+use pmig_resources::engine::stage::Forked;
+use pmig_resources::fdtable;
+use pmig_resources::pidns;
+use pmig_resources::registry::stage;
+use pmig_vessels::clone::share;
+use pmig_vessels::clone::CloneParams;
+use pmig_vessels::clone_flags;
+use pmig_vessels::fork_planner::model::PlanProcess;
+use pmig_vessels::fork_planner::model::Step;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
 

@@ -1,0 +1,313 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps the open SQLite databases working that get another device or inode number.
+//!
+//! SQLite remembers the device and inode number that it saw at `open`. If the path has another number, it opens no rollback
+//! journal, and fails with `SQLITE_READONLY_DBMOVED` (`databaseIsUnmoved()`, pager.c). With any journal, a later connection of
+//! the same process would not see the locks of the earlier ones (`findInodeInfo()`, os_unix.c). A copy has another pair, and so
+//! has the same file on another NFS client or in a visitor's view. So the source [finds](super::sqlite_memory) that pair in
+//! memory, and the destination overwrites it.
+
+use crate::held;
+use crate::held::HeldFile;
+use crate::identity;
+use crate::manifest::is_elsewhere;
+use crate::plan::Plan;
+use crate::sqlite_memory::FileId;
+use crate::sqlite_memory::Memory;
+use crate::sqlite_memory::Wanted;
+use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_host::report::Report;
+use pmig_image::capture_mode::CaptureMode;
+use pmig_image::error::io;
+use pmig_image::error::CaptureError;
+use pmig_image::file::OpenFile;
+use pmig_image::filesync::StoredId;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::sync::lock;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
+use pmig_wire::file::open;
+use pmig_wire::filesync::Database;
+use pmig_wire::record::Kind;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::sync::Mutex;
+
+const MAGIC: &[u8] = b"SQLite format 3\0";
+/// The smallest page size.
+const PAGE: usize = 512;
+/// So many random bytes have 221 different values on average.
+const RANDOM_VALUES: usize = 190;
+const MAX_REMEMBERED: usize = 1 << 16;
+
+/// The files in which a survey has seen other data, with their paths. A freeze does not read them again.
+static OTHER_FILES: Mutex<BTreeSet<(FileId, Vec<u8>)>> = Mutex::new(BTreeSet::new());
+
+/// The files whose pair a survey has not found, with the host PID. Mostly another library reads them.
+static SEARCHED_IN_VAIN: Mutex<BTreeSet<(u32, FileId)>> = Mutex::new(BTreeSet::new());
+
+/// What the header of a file says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    Database,
+    /// A database has no header until its first commit, and an encrypted one consists of random pages.
+    Undecided,
+    Other,
+}
+
+fn id_of(file: &OpenFile) -> FileId {
+    [file.file.device.get(), file.file.inode.get()]
+}
+
+fn format_of(file: &OpenFile, (tid, fd): (u32, u32), mode: CaptureMode) -> std::io::Result<Format> {
+    let key = (id_of(file), file.path.clone());
+    if mode == CaptureMode::Frozen && lock(&OTHER_FILES).contains(&key) {
+        return Ok(Format::Other);
+    }
+    let (held, mut page) = (
+        HeldFile::open(file, &procfs::path::fd(tid, fd))?,
+        Vec::with_capacity(PAGE),
+    );
+    held.reopen()?.take(PAGE as u64).read_to_end(&mut page)?;
+    let is_random = || {
+        file.file.size.get().is_multiple_of(PAGE as u64)
+            && HashSet::<_>::from_iter(&page).len() >= RANDOM_VALUES
+    };
+    let format = match () {
+        () if page.starts_with(MAGIC) => Format::Database,
+        () if page.is_empty() || is_random() => Format::Undecided,
+        () => Format::Other,
+    };
+    let mut others = lock(&OTHER_FILES);
+    if others.len() >= MAX_REMEMBERED {
+        others.clear();
+    }
+    match format {
+        Format::Other => others.insert(key),
+        _ => others.remove(&key),
+    };
+    Ok(format)
+}
+
+/// A file that one address space may use as a database.
+struct Candidate<'a> {
+    /// One of its open files; a writable one, if there is any.
+    of: &'a OpenFile,
+    format: Format,
+    fds: Vec<u32>,
+}
+
+impl Candidate<'_> {
+    /// Returns whether it is refused without its pair.
+    fn is_at_risk(&self) -> bool {
+        self.format == Format::Database && self.of.has(open::WRITE)
+    }
+
+    /// Returns whether it is worth a longer pause. An empty file of another name is mostly a lock file.
+    fn is_searched_in_freeze(&self, pid: u32) -> bool {
+        self.is_at_risk()
+            || self.of.has(open::WRITE) && is_named_like_database(self.of)
+            || (self.of.file.size.get() != 0 || is_named_like_database(self.of))
+                && !lock(&SEARCHED_IN_VAIN).contains(&(pid, id_of(self.of)))
+    }
+}
+
+fn maps_sqlite(tree: &Tree, image: &Image) -> bool {
+    let mut mapped = image
+        .vmas
+        .iter()
+        .filter_map(|vma| tree.file(vma.file.get()));
+    let contains = |path, name: &str| memchr::memmem::find(path, name.as_bytes()).is_some();
+    mapped.any(|file| contains(&file.path, "sqlite") || contains(&file.path, "sqlcipher"))
+}
+
+fn is_named_like_database(of: &OpenFile) -> bool {
+    let extension = path_of(&of.path).extension().unwrap_or_default();
+    ["db", "db3", "sqlite", "sqlite3"]
+        .iter()
+        .any(|known| extension == *known)
+}
+
+/// Returns the files that may be databases, by the index of the process that records the address space.
+fn candidates(
+    tree: &Tree,
+    mode: CaptureMode,
+) -> Result<BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>>, CaptureError> {
+    let uses = LazyCell::new(|| tree.uses());
+    let paths = tree.files.iter().map(|file| file.path.as_slice());
+    let in_wal_mode: HashSet<_> = paths
+        .filter_map(|path| path.strip_suffix(b"-wal"))
+        .collect();
+    // Opening the file would break its write lease.
+    let is_readable = |file: &&OpenFile| {
+        file.can_be_offered() && file.has(open::READ) && !file.has(open::WRITE_LEASE)
+    };
+    let mut all: BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>> = BTreeMap::new();
+    let (mut formats, mut has_library) = (HashMap::new(), HashMap::new());
+    for of in tree.files.iter().filter(is_readable) {
+        let id = id_of(of);
+        for holder in uses.descriptors(of.id()) {
+            let index = tree.memory_of(holder.place);
+            let mut is_likely = || {
+                let maps = || maps_sqlite(tree, &tree.processes[index]);
+                is_named_like_database(of) || *has_library.entry(index).or_insert_with(maps)
+            };
+            if !of.has(open::WRITE) && !is_likely() {
+                continue;
+            }
+            let format = match formats.get(&id) {
+                Some(format) => Some(*format),
+                None => format_of(of, holder.name(), mode)
+                    .unless_unreadable()
+                    .map_err(io(format!("read {}", of.display())))?,
+            };
+            let Some(format) = format else { continue };
+            formats.insert(id, format);
+            let format = match format {
+                Format::Undecided if in_wal_mode.contains(of.path.as_slice()) => Format::Database,
+                // An empty one is mostly a lock file. Random pages are rare, and the search decides about them.
+                Format::Undecided if of.file.size.get() == 0 && !is_likely() => continue,
+                Format::Other => continue,
+                format => format,
+            };
+            let fds = Vec::new();
+            let candidate = all.entry(index).or_default().entry(id);
+            let candidate = candidate.or_insert(Candidate { of, format, fds });
+            candidate.fds.push(holder.fd());
+            if of.has(open::WRITE) {
+                candidate.of = of;
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Finds where the processes remember their databases. Lists the writable ones for which that fails.
+pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
+    let (mut stored, mut unproven) = (Vec::new(), Vec::new());
+    for (index, files) in candidates(tree, mode)? {
+        let image = &tree.processes[index];
+        let fds = files.iter().flat_map(|(id, file)| {
+            let wanted = Wanted {
+                id: *id,
+                path: &file.of.path,
+            };
+            file.fds.iter().map(move |fd| (*fd, wanted))
+        });
+        let fds = BTreeMap::from_iter(fds);
+        let search = || {
+            let memory = Memory::open(image)?;
+            let mut found = memory.known_ids(&fds)?;
+            let is_missing = |(id, file): (&FileId, &Candidate<'_>)| {
+                (mode == CaptureMode::Running || file.is_searched_in_freeze(image.host_pid()))
+                    && !found.values().any(|known| known == id)
+            };
+            if files.iter().any(is_missing) {
+                found.extend(memory.search_ids(&fds)?);
+            }
+            found.extend(memory.stat_buffers(&found.values().copied().collect())?);
+            Ok(found)
+        };
+        let found = held::unless_closed(search(), mode);
+        let Some(found) = found.map_err(io("search memory for SQLite's open files"))? else {
+            continue;
+        };
+        stored.extend(found.iter().map(|(address, id)| StoredId {
+            file: files[id].of.id(),
+            pid: image.pid(),
+            address: *address,
+        }));
+        let mut in_vain = lock(&SEARCHED_IN_VAIN);
+        if in_vain.len() >= MAX_REMEMBERED {
+            in_vain.clear();
+        }
+        for (id, file) in &files {
+            if found.values().any(|known| known == id) {
+                in_vain.remove(&(image.host_pid(), *id));
+                continue;
+            }
+            // SQLite may be about to write the header of an empty one.
+            if mode == CaptureMode::Running && file.of.file.size.get() != 0 {
+                in_vain.insert((image.host_pid(), *id));
+            }
+            let record = Database {
+                file: file.of.id().into(),
+            };
+            if file.is_at_risk() && !unproven.contains(&record) {
+                unproven.push(record);
+            }
+        }
+    }
+    tree.databases = unproven;
+    tree.stored_ids = stored;
+    Ok(())
+}
+
+/// Refuses the databases that would have another pair on this host, which their processes cannot be told.
+pub fn check(tree: &Tree, plan: &Plan, is_checkpoint: bool, report: &mut Report) {
+    let ids = tree.databases.iter().map(|database| database.file.get());
+    for of in ids.filter_map(|id| tree.file(id)) {
+        let path = CString::new(of.path.as_slice()).unwrap_or_default();
+        let is_same_inode = |status: &Status| {
+            let is_same = identity::compare(of, status, CaptureMode::Frozen).is_none();
+            // If the source is the file server, the file may have changed since the survey.
+            status.inode == of.file.inode.get() && (is_same || is_elsewhere(&path))
+        };
+        let is_replaced = plan.judged.contains(&of.id()) || tree.homefs.serves(&of.path);
+        let obstacle = match file::status_of_path(&path, false) {
+            Ok(status) if is_replaced || !is_same_inode(&status) => &destination::SQLITE_INODE,
+            Ok(status) if status.device == of.file.device.get() => continue,
+            // It is too late to close the database, and its connections go on working.
+            Ok(_) if is_checkpoint => &destination::SQLITE_DEVICE,
+            _ => &destination::SQLITE_INODE,
+        };
+        report.add(obstacle, of.display());
+    }
+}
+
+/// Gives the processes the numbers that their databases have here. `vessel` returns the one at a process index, with its
+/// memory and file descriptors.
+pub fn restore<'a>(
+    tree: &Tree,
+    vessel: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
+) -> Result<(), VesselError> {
+    let uses = LazyCell::new(|| tree.uses());
+    let invalid = || VesselError::Incomplete(Kind::Database);
+    for stored in &tree.stored_ids {
+        let holder = uses.descriptors(stored.file).first().ok_or_else(invalid)?;
+        let table = vessel(holder.place)?.through(holder.tid)?;
+        let status = process::pidfd_getfd(table.pidfd(), holder.fd())
+            .and_then(|copy| file::status_of_cached(copy.as_fd()))
+            .map_err(VesselError::agent("inspect an SQLite database"))?;
+        let index = tree.place_of(stored.pid).ok_or_else(invalid)?;
+        // Any other address might be the stub's, which still has root's privileges.
+        let image = tree.processes.get(index);
+        if !image.is_some_and(|image| Memory::may_hold_id(image, stored.address)) {
+            return Err(invalid());
+        }
+        let (owner, mut list) = (vessel(index)?, List::new());
+        let buffer = list.words(&[status.device, status.inode]);
+        let size = size_of::<FileId>();
+        let iovec = list.access_memory(libc::SYS_process_vm_writev, stored.address, size);
+        list.set_word(iovec, 0, list.address_of(buffer, owner.list_address()));
+        owner.run(&list)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gives a visitor the seccomp filter by which its connections and signals reach the home node.
+
+use pmig_host::error::VesselError;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_relay::filter;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
+use pmig_sys::seccomp;
+use pmig_vessels::spawn_options::SpawnOptions;
+use pmig_vessels::syscall_list::args;
+use pmig_vessels::syscall_list::List;
+use pmig_vessels::vessel::Vessel;
+use std::collections::BTreeSet;
+use std::collections::HashSet;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+
+/// Returns the IDs of the other processes of this host and of their groups. If they are too many for the filter, those of
+/// the user come first, and of these the latest.
+pub(super) fn other_pids(tree: &Tree, uid: u32) -> io::Result<Vec<u32>> {
+    let own: HashSet<u32> = tree.processes.iter().map(Image::host_pid).collect();
+    let mut all = Vec::new();
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        let owner = std::fs::metadata(procfs::path::task(pid)).unless_unreadable()?;
+        let Some((stat, owner)) = Stat::read(pid).unless_unreadable()?.zip(owner) else {
+            continue;
+        };
+        if stat.has_any_flag(libc::PF_KTHREAD) != Some(true) {
+            let rank = (owner.uid() != uid, std::cmp::Reverse(stat.start_time()));
+            all.extend([pid].into_iter().chain(stat.group()).map(|id| (rank, id)));
+        }
+    }
+    all.sort_unstable();
+    let mut seen = BTreeSet::new();
+    let others = all.into_iter().map(|(_, id)| id);
+    let others = others.filter(|id| *id != 0 && !own.contains(id) && seen.insert(*id));
+    Ok(others.take(filter::MAX_PIDS).collect())
+}
+
+/// Installs the filter in the restore helper, from which all vessels descend.
+pub(crate) fn install(
+    helper: &Vessel,
+    tree: &Tree,
+    options: &SpawnOptions,
+) -> Result<(), VesselError> {
+    let client = options
+        .surroundings
+        .as_ref()
+        .and_then(|own| own.client.as_ref());
+    let Some((client, view)) = client.zip(tree.homefs.view()) else {
+        return Ok(());
+    };
+    let (program, mut list) = (filter::program(&view.pids), List::new());
+    let instructions = list.data(&program);
+    // `struct sock_fprog`
+    let header = list.words(&[program.len() as u64 / 8, 0]);
+    let arguments = args![
+        libc::SECCOMP_SET_MODE_FILTER,
+        seccomp::LISTENER_FLAGS,
+        header
+    ];
+    let listener = list.call(
+        "install the seccomp filter of the view",
+        libc::SYS_seccomp,
+        arguments,
+    );
+    list.set_word(
+        header,
+        8,
+        list.address_of(instructions, helper.list_address()),
+    );
+    let answers = helper.run(&list)?;
+    let number = answers.of(listener) as u32;
+    let hand_over = || {
+        let copy = process::pidfd_getfd(helper.pidfd(), number)?;
+        mailbox::send(client.as_fd(), &Order::Intercept, &[copy.as_fd()])
+    };
+    hand_over().map_err(VesselError::agent(
+        "give the homefs client the seccomp listener",
+    ))?;
+    helper
+        .call("close the seccomp listener", libc::SYS_close, args![number])
+        .map(drop)
+}

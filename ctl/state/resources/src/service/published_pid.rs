@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Refuses a service whose main PID is taken, if something on the host would then take that number for the service's.
+//!
+//! A closed PID file in `/run` gets the host's PID, and the unit's commands enter the namespace. But systemd
+//! believes a PID file or a `MAINPID=` of root, even for a process outside the unit (`service_load_pid_file()`, src/core/service.c).
+
+use crate::engine::prelude::*;
+use crate::threads;
+use pmig_core::obstacle::unit::PID_PUBLISHED;
+use pmig_host::paths::path_of;
+use pmig_host::view;
+use pmig_image::data;
+use pmig_runtime::systemd::image::ServiceImage;
+use pmig_sys::gone::UnlessGone;
+use pmig_vessels::tids;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
+    let has_host_pids = check.mode == CaptureMode::Running && tree.place_of(1).is_none();
+    let Some(service) = tree.service().filter(|_| has_host_pids) else {
+        return;
+    };
+    let main = service.main;
+    // The restore asks again, and fails on an error.
+    if threads::restore::is_ending(main) || !matches!(tids::first_taken([main]), Ok(Some(_))) {
+        return;
+    }
+    let found = publication(tree, service, &view::on_host(Path::new("/etc/logrotate.d")));
+    if let Some(Some(way)) = check.report.checked("the PID files", found) {
+        check.report.add(
+            &PID_PUBLISHED,
+            format!("{main}, which {} {way}", service.name),
+        );
+    }
+}
+
+/// Returns how `service` makes its PID known. `rotations` is the directory of logrotate's rules.
+fn publication(
+    tree: &Tree,
+    service: &ServiceImage,
+    rotations: &Path,
+) -> io::Result<Option<String>> {
+    let setting = |key| service.unit.as_ref().and_then(|unit| unit.setting(key));
+    let is_volatile = |path: &&str| {
+        !path.starts_with(['/', '%'])
+            || ["/run/", "/var/run/", "%t/"]
+                .iter()
+                .any(|run| path.starts_with(run))
+    };
+    let named = setting("PIDFile").filter(|path| !is_volatile(path));
+    let open = tree
+        .files
+        .iter()
+        .filter(|file| file.is_writable() && file.path.ends_with(b".pid"));
+    let mut files = open
+        .map(|file| path_of(&file.path))
+        .chain(named.map(Path::new));
+    if let Some(path) = files.next() {
+        return Ok(Some(format!("keeps in {}", path.display())));
+    }
+    let items = data::workload(tree).map_or(&[][..], |workload| &workload.items);
+    for entry in fs::read_dir(rotations).unless_gone()?.into_iter().flatten() {
+        let path = entry?.path();
+        let rules = if path.is_file() {
+            fs::read(path)?
+        } else {
+            Vec::new()
+        };
+        let words = rules.split(|byte| byte.is_ascii_whitespace() || b"\"'`()<;=".contains(byte));
+        let mut files = words.filter(|word| word.ends_with(b".pid")).map(path_of);
+        if let Some(path) = files.find(|path| items.iter().any(|item| item.covers(path))) {
+            return Ok(Some(format!("keeps in {}", path.display())));
+        }
+    }
+    let notifies = setting("Type").is_some_and(|kind| kind.starts_with("notify"));
+    let main = tree
+        .place_of(service.main)
+        .map(|index| &tree.processes[index]);
+    let main = main.filter(|image| notifies && image.file_user().0 == 0);
+    let Some(program) = main.and_then(|image| tree.file(image.process.executable.get())) else {
+        return Ok(None);
+    };
+    let code = fs::read(view::on_host(path_of(&program.path))).unless_gone()?;
+    let sends = code.is_some_and(|code| memchr::memmem::find(&code, b"MAINPID=").is_some());
+    Ok(sends.then(|| "tells systemd when it reloads".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::file::open;
+    use pmig_wire::file::FileKind;
+
+    #[test]
+    fn only_a_pid_that_the_host_would_believe_is_published() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let program = directory.path().join("daemon");
+        for (settings, code, open_file, expected) in [
+            ("PIDFile=/run/a.pid", "MAINPID=%d", "/srv/log", None),
+            ("Type=notify", "READY=1", "/srv/log", None),
+            (
+                "PIDFile=/srv/a.pid",
+                "",
+                "/srv/log",
+                Some("keeps in /srv/a.pid"),
+            ),
+            ("", "", "/run/a.pid", Some("keeps in /run/a.pid")),
+            (
+                "Type = notify",
+                "MAINPID=%d",
+                "/srv/log",
+                Some("tells systemd when it reloads"),
+            ),
+        ] {
+            fs::write(&program, code)?;
+            let mut tree = pmig_fixtures::image(7);
+            let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, &program, open::READ);
+            tree.processes[0].process.executable.set(id);
+            pmig_fixtures::add_file(
+                &mut tree,
+                FileKind::Regular,
+                open_file.as_ref(),
+                open::WRITE,
+            );
+            let unit = serde_json::json!({
+                "own": { "name": "a.service", "aliases": [], "files": [{ "path": "/a.service", "text": settings }] },
+                "related": [], "triggers": [], "conditions": [], "credentials": [],
+            });
+            let service = ServiceImage {
+                name: "a.service".into(),
+                main: 7,
+                is_parted: false,
+                unit: Some(serde_json::from_value(unit)?),
+            };
+            let found = publication(&tree, &service, directory.path())?;
+            assert_eq!(found.as_deref(), expected, "{settings}");
+        }
+        Ok(())
+    }
+}

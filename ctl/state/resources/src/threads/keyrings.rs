@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Session, user and persistent keyrings stay on their host. Every login and service has them, so only their keys count.
+//!
+//! No system call tells which session keyring a process has. That of a service has its invocation ID, and any other process may
+//! have that of any login of its user.
+
+use pmig_core::obstacle::source::SESSION_KEYRING;
+use pmig_host::found::Found;
+use pmig_host::paths::split;
+use pmig_host::process::cgroup_of;
+use pmig_host::view;
+use pmig_image::process::Image;
+use pmig_image::tree::Tree;
+use pmig_runtime::systemd::service;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
+use pmig_sys::credentials::Privileges;
+use pmig_sys::gone::is_gone;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::keyring;
+use pmig_sys::procfs;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+
+/// systemd puts it into the session keyring of each service.
+const INVOCATION_ID: &str = "invocation_id";
+/// How the names of Kerberos's keyrings begin. [`kerberos_risks`] knows who uses those.
+const KERBEROS: [&str; 2] = ["_krb", "_persistent."];
+
+/// Returns the risks for what the processes would miss.
+pub(super) fn risks(tree: &Tree) -> Vec<Found> {
+    let mut found = kerberos_risks(tree);
+    // An engine gives its container a new keyring.
+    let Some(first) = tree.first().filter(|_| tree.container.is_none()) else {
+        return found;
+    };
+    let uids = BTreeSet::from_iter(tree.processes.iter().map(|image| image.file_user().0));
+    let names = invocation_id(first.host_pid()).and_then(|invocation| {
+        let of_user = |uid| session_keys(uid, invocation.as_deref());
+        uids.into_iter()
+            .map(of_user)
+            .collect::<io::Result<Vec<_>>>()
+    });
+    let objects = match names {
+        Ok(names) => Vec::from_iter(
+            names
+                .concat()
+                .iter()
+                .map(|name| format!("the key {name:?}")),
+        ),
+        Err(error) => vec![format!("keys that cannot be listed ({error})")],
+    };
+    found.extend(
+        objects
+            .into_iter()
+            .map(|object| Found::new(&SESSION_KEYRING, object)),
+    );
+    found
+}
+
+/// Returns the invocation ID of the system service that `pid` is in, in hexadecimal. A user's manager has the keyring of a login.
+fn invocation_id(pid: u32) -> io::Result<Option<String>> {
+    let cgroup = cgroup_of(pid)?;
+    let Some(unit) = service::name_of(&cgroup).filter(|unit| !unit.starts_with("user@")) else {
+        return Ok(None);
+    };
+    let link = format!("/run/systemd/units/invocation:{unit}");
+    let id = fs::read_link(view::on_host(link.as_ref())).unless_gone()?;
+    Ok(id.map(|id| id.to_string_lossy().into_owned()))
+}
+
+/// Returns `None` for a key that is gone, revoked or expired.
+fn unless_dead<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error)
+            if matches!(
+                error.raw_os_error(),
+                Some(libc::ENOKEY | libc::EKEYREVOKED | libc::EKEYEXPIRED)
+            ) =>
+        {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// Returns the live keys in `ring`, each with its name, or its number if only its possessor may see that.
+fn keys_in(ring: i32) -> io::Result<Vec<(i32, String)>> {
+    let mut keys = Vec::new();
+    for key in unless_dead(keyring::links(ring))?.unwrap_or_default() {
+        let name = unless_dead(keyring::name(key)).unwrap_or_else(|_| Some(key.to_string()));
+        keys.extend(name.map(|name| (key, name)));
+    }
+    Ok(keys)
+}
+
+/// Returns the names of the keys in the session keyrings of `uid`, and in his user keyring if they link that. It is the keyring of
+/// the service with this `invocation`, or else those of his logins.
+fn session_keys(uid: u32, invocation: Option<&str>) -> io::Result<Vec<String>> {
+    let _user = credentials::assume(Some(&FileCredentials {
+        uid,
+        privileges: Privileges::None,
+        ..FileCredentials::default()
+    }))?;
+    let (table, owner) = (
+        procfs::read_to_string("/proc/keys").unless_gone()?,
+        uid.to_string(),
+    );
+    let mut names = BTreeSet::new();
+    for line in table.iter().flat_map(|table| table.lines()) {
+        let fields = Vec::from_iter(line.split_ascii_whitespace());
+        let ring = match fields[..] {
+            [serial, _, _, _, _, user, _, "keyring", "_ses:", _] if user == owner => {
+                i32::from_str_radix(serial, 16).map_err(io::Error::other)?
+            }
+            _ => continue,
+        };
+        let mut keys = keys_in(ring)?;
+        let marker = keys.iter().find(|(_, name)| name == INVOCATION_ID);
+        let id = marker
+            .map(|(key, _)| unless_dead(keyring::read(*key)))
+            .transpose()?;
+        let id =
+            id.map(|id| String::from_iter(id.iter().flatten().map(|byte| format!("{byte:02x}"))));
+        if id.as_deref() != invocation {
+            continue;
+        }
+        if let Some((user_ring, _)) = keys.iter().find(|(_, name)| *name == format!("_uid.{uid}")) {
+            keys.extend(keys_in(*user_ring)?);
+        }
+        names.extend(keys.into_iter().map(|(_, name)| name));
+    }
+    let is_routine = |name: &String| {
+        name == INVOCATION_ID
+            || name.starts_with("_uid.")
+            || KERBEROS.iter().any(|start| name.starts_with(start))
+    };
+    Ok(names.into_iter().filter(|name| !is_routine(name)).collect())
+}
+
+/// Returns a risk for each process that has loaded Kerberos, and has its credential cache in a keyring.
+fn kerberos_risks(tree: &Tree) -> Vec<Found> {
+    let is_kerberos = |path| split(path).is_some_and(|(_, name)| name.starts_with(b"libkrb5.so"));
+    let libraries = tree.files.iter().filter(|file| is_kerberos(&file.path));
+    let libraries = Vec::from_iter(libraries.map(|file| file.id()));
+    let has_kerberos = |image: &&Image| {
+        image
+            .vmas
+            .iter()
+            .any(|vma| libraries.contains(&vma.file.get()))
+    };
+    let has_keyring =
+        |image: &&Image| match procfs::read(procfs::path::of(image.host_tid(), "environ")) {
+            Ok(environment) => environment
+                .split(|byte| *byte == 0)
+                .any(|variable| variable.starts_with(b"KRB5CCNAME=KEYRING:")),
+            Err(error) => !is_gone(&error),
+        };
+    let users = tree
+        .processes
+        .iter()
+        .filter(has_kerberos)
+        .filter(has_keyring);
+    users
+        .map(|image| {
+            Found::new(
+                &SESSION_KEYRING,
+                format!("the Kerberos tickets of process {}", image.host_pid()),
+            )
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::file::FileKind;
+    use std::io::BufRead;
+    use std::io::BufReader;
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn only_a_user_of_kerberos_misses_a_keyring() -> std::io::Result<()> {
+        for (library, cache, expected) in [
+            (
+                "/lib/libkrb5.so.3.3",
+                "KEYRING:persistent:7",
+                "session-keyring",
+            ),
+            ("/lib/libkrb5.so.3.3", "FILE:/tmp/tickets", ""),
+            ("/lib/libc.so.6", "KEYRING:persistent:7", ""),
+        ] {
+            let mut command = Command::new("sh");
+            command
+                .args(["-c", "echo; read line"])
+                .env("KRB5CCNAME", cache);
+            let mut job = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()?;
+            BufReader::new(job.stdout.as_mut().expect("a pipe")).read_line(&mut String::new())?;
+            let mut tree = pmig_fixtures::image(job.id());
+            let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, library.as_ref(), 0);
+            pmig_fixtures::add_vma(&mut tree.processes[0], 0x1000, 1, 0);
+            tree.processes[0].vmas[0].file.set(id);
+            assert_eq!(
+                String::from_iter(
+                    kerberos_risks(&tree)
+                        .iter()
+                        .map(|found| found.obstacle.code)
+                ),
+                expected
+            );
+            job.wait()?;
+        }
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn only_keys_that_a_program_has_added_to_its_session_count() -> io::Result<()> {
+        // It joins a new session keyring, links the user keyring, and adds a key for each argument.
+        const SESSION: &str = "import ctypes, sys
+call, long = ctypes.CDLL(None).syscall, ctypes.c_long
+assert call(250, 1, None) > 0 and call(250, 8, long(-4), long(-3)) == 0
+for name in sys.argv[1:]:
+    assert call(250, 5, call(248, b'user', name.encode(), b'\\xab', long(1), long(-3)), 0x3f030000) == 0
+print(flush=True)
+sys.stdin.read()";
+        let uid = 3_000_000 + std::process::id();
+        let start = |keys: &[&str]| {
+            let mut command = Command::new("/usr/bin/python3");
+            command.args(["-c", SESSION]).args(keys).uid(uid).gid(uid);
+            let mut job = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()?;
+            let mut output = BufReader::new(job.stdout.as_mut().expect("a pipe"));
+            assert_eq!(output.read_line(&mut String::new())?, 1);
+            io::Result::Ok(job)
+        };
+        let mut jobs = vec![start(&[])?, start(&[INVOCATION_ID, "of-service"])?];
+        assert_eq!(session_keys(uid, None)?, [""; 0]);
+        assert_eq!(session_keys(uid, Some("ab"))?, ["of-service"]);
+        assert_eq!(session_keys(uid, Some("cd"))?, [""; 0]);
+        jobs.push(start(&["of-login"])?);
+        assert_eq!(session_keys(uid, None)?, ["of-login"]);
+        jobs.iter_mut().try_for_each(|job| job.wait().map(drop))
+    }
+}

@@ -1,9 +1,0 @@
-// SPDX-License-Identifier: GPL-2.0
-//! Converts between a record stream and a validated tree.
-
-pub(crate) mod decode;
-pub(crate) mod encode;
-#[cfg(test)]
-mod tests;
-pub mod tree;
-pub(crate) mod validate;

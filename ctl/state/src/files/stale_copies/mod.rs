@@ -1,5 +1,0 @@
-// SPDX-License-Identifier: GPL-2.0
-//! Copies that a migration left on the source, which a later one may replace.
-
-pub(crate) mod capture;
-pub mod restore;
