@@ -304,6 +304,15 @@ fn whatever_is_there(cluster: &Cluster) -> Result<()> {
     // As a service does whose number somebody else has there.
     let pid: u32 = property(node1, "MainPID")?.parse()?;
     take_pid(node2, pid)?;
+    node2.run_ok(
+        "mkdir -p /etc/logrotate.d; echo 'pkill -F /var/lib/redis/own.pid' >/etc/logrotate.d/own",
+    )?;
+    let output = migrate(node1, "node2")?;
+    node2.run_ok("rm /etc/logrotate.d/own")?;
+    ensure!(
+        !output.success() && output.text().contains("\"pid-published\""),
+        "{output}"
+    );
     let output = migrate(node1, "node2")?;
     ensure!(output.success(), "{output}");
     node2.run_ok("redis-cli ping")?;

@@ -82,6 +82,7 @@ mod wire;
 mod inode;
 
 mod attributes;
+
 mod tracking;
 mod tree_digest;
 

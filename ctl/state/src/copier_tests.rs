@@ -12,6 +12,7 @@ use pmig_checkpoint::writer::Writer;
 use pmig_files::blocks::BlockRequest;
 use pmig_files::deltas::Deltas;
 use pmig_files::staging::StagedFiles;
+use pmig_files::stamp;
 use pmig_files::stamp::Stamp;
 use pmig_files::stream;
 use pmig_image::capture_mode::CaptureMode;
@@ -39,6 +40,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
 use tempfile::NamedTempFile;
@@ -65,6 +67,7 @@ struct Job {
 
 impl Job {
     fn new(seed: u64, directory: &str, may_map: bool) -> io::Result<Self> {
+        stamp::MARGIN_MS.store(20, Ordering::Relaxed);
         let mut job = Self {
             state: seed,
             file: NamedTempFile::new_in(directory)?,

@@ -249,7 +249,7 @@ impl Replica {
                 )?;
             }
             (Request::SetAttributes(attributes), Some(inode)) => {
-                attributes::restore(&attributes, inode)?;
+                attributes::restore(attributes, inode)?;
                 self.deselect();
             }
             _ => return Err(Error::protocol("unexpected request").into()),

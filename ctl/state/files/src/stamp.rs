@@ -7,11 +7,13 @@ use pmig_sys::file::Status;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
-/// Timestamps are coarse, and a write sets them before it changes the data.
-const MARGIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
+/// Timestamps are coarse, and a write sets them before it changes the data. Only tests, which wait for it, shorten this.
+pub static MARGIN_MS: AtomicU64 = AtomicU64::new(if cfg!(test) { 20 } else { 2000 });
 /// tmpfs, ramfs, hugetlbfs, and overlayfs, which may hide one. Without writeback, a store to a mapping need not fault, and
 /// so sets no timestamp. The mapping may be gone again by the freeze.
 const IN_MEMORY: [u32; 4] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x794c_7630];
@@ -55,6 +57,7 @@ impl Stamp {
     /// Returns whether the last change may be incomplete, or the next may get the same timestamps.
     pub fn is_recent(&self) -> bool {
         let changed = Duration::new(self.ctime.0.max(0) as u64, self.ctime.1);
-        !UNIX_EPOCH.elapsed().is_ok_and(|now| changed + MARGIN < now)
+        let margin = Duration::from_millis(MARGIN_MS.load(Ordering::Relaxed));
+        !UNIX_EPOCH.elapsed().is_ok_and(|now| changed + margin < now)
     }
 }

@@ -176,7 +176,7 @@ obstacles! {
         "the home node cannot serve {object}",
         "let the process emigrate instead, with --copy-files or --home=never";
     SERVED_LOCK, Refusal, Both, "F17", "served-lock",
-        "the POSIX write lock on {object} would be free for a moment, because the home node has that file on a network file system",
+        "the POSIX write lock on {object} would be free for a moment, since the home node has it on a network mount",
         "try again when the program has released it";
     DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
         "the working directory {object} is neither on a network file system nor copied",
