@@ -30,6 +30,9 @@ pub(crate) struct Declaration {
     /// Whether it runs code that no package has, as an application server does.
     #[serde(default)]
     pub(crate) runs_applications: bool,
+    /// See [`pmig_host::workload::Workload::rewrites_pid_file`].
+    #[serde(default)]
+    pub(crate) rewrites_pid_file: bool,
     /// See [`pmig_host::workload::Workload::maildrops`].
     pub(crate) maildrop: Option<PathBuf>,
     /// The commands that work only on the host where it runs, unless it has a maildrop.

@@ -954,3 +954,13 @@ fn logs_are_found_even_if_they_are_not_open() {
     assert!(logs[3].is_open && !logs[4].is_open);
     assert_eq!(logs[2].ids().expect("accounts"), (Some(WWW), Some(WWW)));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn apache_is_known_to_rewrite_its_pid_file() {
+    let mut host = Fixture::new();
+    for (unit, expected) in [("apache2.service", true), ("nginx.service", false)] {
+        host.start(unit, &[0], &[]);
+        assert_eq!(host.discover(unit).workload.rewrites_pid_file, expected);
+    }
+}

@@ -97,6 +97,9 @@ pub(crate) fn service(
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = findings.packages;
     discovery.workload.logs = findings.logs;
+    let mut declarations = catalog.declarations.iter();
+    discovery.workload.rewrites_pid_file =
+        declarations.any(|entry| entry.rewrites_pid_file && entry.covers(unit));
     Ok(discovery)
 }
 

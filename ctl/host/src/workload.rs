@@ -31,6 +31,9 @@ pub struct Workload {
     /// The sockets that it shares with its socket units, by their inode numbers on the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub activated_sockets: Vec<u64>,
+    /// Whether a reload writes its PID file again, with the PID that it has in its own namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rewrites_pid_file: bool,
     /// The service that runs its container through the engine's command line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub launcher: Option<Launcher>,

@@ -42,6 +42,9 @@ fn publication(
     service: &ServiceImage,
     rotations: &Path,
 ) -> io::Result<Option<String>> {
+    if data::workload(tree).is_some_and(|workload| workload.rewrites_pid_file) {
+        return Ok(Some("writes into its PID file when it reloads".to_owned()));
+    }
     let setting = |key| service.unit.as_ref().and_then(|unit| unit.setting(key));
     let is_volatile = |path: &&str| {
         !path.starts_with(['/', '%'])
@@ -136,6 +139,11 @@ mod tests {
             };
             let found = publication(&tree, &service, directory.path())?;
             assert_eq!(found.as_deref(), expected, "{settings}");
+            tree.workload = Some(pmig_host::workload::Workload {
+                rewrites_pid_file: true,
+                ..Default::default()
+            });
+            assert!(publication(&tree, &service, directory.path())?.is_some());
         }
         Ok(())
     }
