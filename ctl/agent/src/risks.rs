@@ -113,6 +113,7 @@ mod tests {
         for code in [
             "agent-confined",
             "clock-skew",
+            "data-unclaimed",
             "directory-stays",
             "directory-not-served",
             "directory-local",

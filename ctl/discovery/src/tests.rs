@@ -964,3 +964,30 @@ fn apache_is_known_to_rewrite_its_pid_file() {
         assert_eq!(host.discover(unit).workload.rewrites_pid_file, expected);
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_tree_that_is_too_large_is_a_risk_if_own_code_can_reach_it() {
+    let mut host = Fixture::new();
+    let fill = |host: &Fixture, directory: &str, count: u32| {
+        (0..count).for_each(|number| host.create(0, &format!("{directory}/{number}")));
+    };
+    host.create(0, "/srv/a/ /srv/b/ /srv/c/");
+    fill(&host, "/data", 1_500);
+    host.start("plain.service", &[DB], &[]);
+    host.start("own.service", &[WWW], &[]).program = Some("/usr/local/bin/own".into());
+    let risks = |host: &Fixture, unit: &str| objects(&host.discover(unit), "data-unclaimed").len();
+    // It exceeds only its first share.
+    assert_eq!(risks(&host, "own.service"), 0);
+    fill(&host, "/data/more", 1_000);
+    let set_mode = |host: &Fixture, mode| {
+        fs::set_permissions(host.place("/data"), fs::Permissions::from_mode(mode)).expect("a mode");
+    };
+    set_mode(&host, 0o700);
+    assert_eq!(risks(&host, "own.service"), 0);
+    set_mode(&host, 0o755);
+    assert_eq!(risks(&host, "own.service"), 1);
+    assert_eq!(risks(&host, "plain.service"), 0);
+    host.overrides.excluded = paths("/data");
+    assert_eq!(risks(&host, "own.service"), 0);
+}

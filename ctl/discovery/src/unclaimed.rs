@@ -27,8 +27,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// How many entries are read of all trees together. A tree that exceeds its share is reported.
-const MAX_ENTRIES: usize = 200_000;
+/// How many entries one pass reads of all trees together.
+const MAX_ENTRIES: usize = if cfg!(test) { 2_000 } else { 200_000 };
 /// These are made again.
 const DISPENSABLE: [&str; 6] = [
     "/swap.img",
@@ -51,7 +51,8 @@ struct Area {
     /// Whether it is one of [`SCRATCH`].
     is_scratch: bool,
     files: Vec<DataFile>,
-    is_complete: bool,
+    /// Whether all entries were read. `None` if the caller may not read them.
+    is_complete: Option<bool>,
 }
 
 /// A regular file. An empty one counts only if it is the [`Reader`]'s own, as a marker or a lock is.
@@ -94,6 +95,10 @@ impl Reader {
 
     fn is_root(&self) -> bool {
         self.uids.contains(&0)
+    }
+
+    fn may_enter(&self, directory: &Metadata) -> bool {
+        self.is_root() || self.uids.contains(&directory.uid()) || directory.mode() & 0o011 != 0
     }
 
     /// Returns whether `uid` is an unprivileged one of its own.
@@ -248,31 +253,37 @@ impl Area {
     }
 }
 
+/// Each of the `passes` divides [`MAX_ENTRIES`] among the trees that the one before has not finished.
 fn areas(
     host: &Host,
     lists: &Lists,
     reader: &Reader,
+    passes: usize,
     is_claimed: &dyn Fn(&Path) -> bool,
 ) -> io::Result<Vec<Area>> {
     let (mut paths, packaged) = (outermost(host)?, lists.in_var());
     if reader.uids.iter().any(|uid| *uid != 0) {
         paths.extend(SCRATCH.map(|path| (path.into(), true)));
     }
-    let trees = paths.values().filter(|is_directory| **is_directory).count();
-    let (limit, mut areas) = (MAX_ENTRIES / trees.max(1), Vec::new());
-    for path in paths.into_keys() {
-        let mut area = Area {
-            is_packaged: packaged.contains(path.as_os_str().as_encoded_bytes()),
-            is_scratch: SCRATCH.iter().any(|other| path == Path::new(other)),
-            path,
-            files: Vec::new(),
-            is_complete: false,
-        };
-        area.is_complete = permitted(area.search(host, limit, reader, is_claimed))? == Some(true);
-        area.files.retain(|file| {
-            file.uid != 0 || !packaged.contains(file.path.as_os_str().as_encoded_bytes())
-        });
-        areas.push(area);
+    let mut trees = paths.values().filter(|is_directory| **is_directory).count();
+    let mut areas = Vec::from_iter(paths.into_keys().map(|path| Area {
+        is_packaged: packaged.contains(path.as_os_str().as_encoded_bytes()),
+        is_scratch: SCRATCH.iter().any(|other| path == Path::new(other)),
+        path,
+        files: Vec::new(),
+        is_complete: Some(false),
+    }));
+    let is_unfinished = |area: &Area| area.is_complete == Some(false);
+    for _ in 0..passes {
+        let limit = MAX_ENTRIES / trees.max(1);
+        for area in areas.iter_mut().filter(|area| is_unfinished(area)) {
+            area.files.clear();
+            area.is_complete = permitted(area.search(host, limit, reader, is_claimed))?;
+            area.files.retain(|file| {
+                file.uid != 0 || !packaged.contains(file.path.as_os_str().as_encoded_bytes())
+            });
+        }
+        trees = areas.iter().filter(|area| is_unfinished(area)).count();
     }
     Ok(areas)
 }
@@ -302,7 +313,7 @@ fn system_areas(
         is_scratch: false,
         path,
         files: files.into_iter().map(DataFile::new).collect(),
-        is_complete: true,
+        is_complete: Some(true),
     };
     let found = system_files::search(host, lists, &signs, is_claimed)?;
     Ok(found.into_iter().map(area).collect())
@@ -310,28 +321,31 @@ fn system_areas(
 
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
-    let mut areas = areas(host, &Lists::load(host)?, &Reader::default(), is_claimed)?;
+    let mut areas = areas(host, &Lists::load(host)?, &Reader::default(), 1, is_claimed)?;
     areas.retain(|area| {
-        !(area.path.ancestors().any(is_claimed) || (area.is_complete && area.files.is_empty()))
+        !(area.path.ancestors().any(is_claimed)
+            || (area.is_complete == Some(true) && area.files.is_empty()))
     });
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Claims in doubt the files outside the `known` paths that are plausibly a service's. The notes name the areas that are too large.
+/// Claims in doubt the files outside the `known` paths that are plausibly a service's. An area that is too large is a risk
+/// only for code that no package has: a packaged daemon writes where its settings say.
 pub(crate) fn of_service(
     host: &Host,
     evidence: &Evidence<'_>,
     known: &[&Path],
 ) -> io::Result<(Vec<Claim>, Vec<Found>)> {
     let (lists, service) = (evidence.lists, evidence.service);
-    let (mut claims, mut notes) = (Vec::<Claim>::new(), Vec::new());
+    let (mut claims, mut risks) = (Vec::<Claim>::new(), Vec::new());
     let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
         path.ancestors()
             .any(|above| claimed.contains(above.as_os_str()))
     };
-    let mut areas = areas(host, lists, &reader, &is_known)?;
+    let passes = if evidence.has_own_code { 2 } else { 1 };
+    let mut areas = areas(host, lists, &reader, passes, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     for area in areas {
         for file in &area.files {
@@ -347,12 +361,17 @@ pub(crate) fn of_service(
                 claims.push(claim);
             }
         }
-        if !area.is_complete {
+        if evidence.has_own_code
+            && area.is_complete == Some(false)
+            && host
+                .lstat(&area.path)?
+                .is_some_and(|top| reader.may_enter(&top))
+        {
             let object = format!("{} (searched only in part)", area.path.display());
-            notes.push(Found::new(&DATA_UNCLAIMED, object));
+            risks.push(Found::new(&DATA_UNCLAIMED, object));
         }
     }
-    Ok((claims, notes))
+    Ok((claims, risks))
 }
 
 /// Drops what a member of a group has found unclaimed, if another member claims it.

@@ -86,11 +86,11 @@ pub(crate) fn service(
             &processes.staying,
             references.has_own_code,
         )?;
-        let (doubtful, notes) = unclaimed::of_service(host, &evidence, &known)?;
+        let (doubtful, risks) = unclaimed::of_service(host, &evidence, &known)?;
         if !doubtful.is_empty() {
             discovery = facts.settle([claims, doubtful].concat(), overrides)?;
         }
-        discovery.found.extend(notes);
+        discovery.found.extend(risks);
         discovery.references = references;
     }
     discovery.workload.name = unit.into();

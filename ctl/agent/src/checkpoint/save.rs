@@ -87,9 +87,8 @@ const MIN_CACHE: u64 = 4 << 20;
 /// So many freezes avoid the middle of a listing, from which the job could be restored only with that very directory.
 const LISTING_ATTEMPTS: u32 = 8;
 /// The notes of a migration that hold for a checkpoint too.
-static NOTES: [&Obstacle; 8] = [
+static NOTES: [&Obstacle; 7] = [
     &source::CHATTR_LOST,
-    &source::DATA_UNCLAIMED,
     &source::DATA_UNSAVED,
     &source::DIRECTORY_COPIED,
     &source::DIRECTORY_NOT_COPIED,

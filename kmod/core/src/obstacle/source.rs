@@ -77,9 +77,9 @@ obstacles! {
     DATA_COPIED, Note, Source, "F2", "data-copied",
         "{object} is copied, unless the destination has the same",
         "nothing to do; with --leave-dir it gets the destination's own";
-    DATA_UNCLAIMED, Note, Source, "F2", "data-unclaimed",
-        "{object} has too many files to be searched for data of the service, and stays on this host",
-        "--copy-dir takes it along, and --leave-dir silences this note";
+    DATA_UNCLAIMED, Risk, Source, "F2", "data-unclaimed",
+        "{object} has too many files to be searched for data of the service, and would stay on this host",
+        "take it along with --copy-dir, or name it with --leave-dir if the service has no data there";
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
         "add --with-data, or keep that directory as it is until the restore";

@@ -10,6 +10,7 @@ use pmig_core::obstacle::data::HOSTS_EDITED;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_core::obstacle::source::DATA_UNSAVED;
+use pmig_core::obstacle::Obstacle;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
@@ -59,7 +60,7 @@ impl HostMachine {
                     note
                 };
                 let unsaved = unsaved(&workload, &survey)?.into_iter().map(note);
-                unsaved.chain(unsaveable(&found)).collect()
+                unsaved.chain(of_kind(&found, &HOSTS_EDITED)).collect()
             }
             // The checkpoint is the same without the list.
             Err(failure) => {
@@ -94,7 +95,13 @@ impl HostMachine {
                 .filter(|found| found.refuses())
                 .map(Found::report),
         );
-        survey.obstacles.extend(unsaveable(&discovery.found));
+        let unsearched = of_kind(&discovery.found, &DATA_UNCLAIMED).map(|risk| ObstacleReport {
+            hint: DECIDE.to_owned(),
+            ..risk
+        });
+        survey
+            .obstacles
+            .extend(unsearched.chain(of_kind(&discovery.found, &HOSTS_EDITED)));
         let binds = unclaimed_binds(Some(workload), &survey)?;
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {
@@ -115,12 +122,11 @@ impl HostMachine {
     }
 }
 
-/// Returns the notes on files that the workload may use, and that no rule claims, and the risks for edits that an engine drops.
-fn unsaveable(found: &[Found]) -> impl Iterator<Item = ObstacleReport> + '_ {
-    let notes = found
+fn of_kind<'a>(all: &'a [Found], kind: &'a Obstacle) -> impl Iterator<Item = ObstacleReport> + 'a {
+    let found = all
         .iter()
-        .filter(|note| [DATA_UNCLAIMED.code, HOSTS_EDITED.code].contains(&note.obstacle.code));
-    notes.map(Found::report)
+        .filter(move |found| found.obstacle.code == kind.code);
+    found.map(Found::report)
 }
 
 /// Returns the notes on writable bind mounts that are no item of `workload`, as those of LXC, Incus and rootless containers.
