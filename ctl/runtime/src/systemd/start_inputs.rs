@@ -37,9 +37,10 @@ const DEFAULTS: [&str; 8] = [
     "Timeout",
 ];
 /// How the variables begin that describe a host or a login, and that the manager, PAM or a desktop sets.
-const HOST_VARIABLES: [&str; 13] = [
+const HOST_VARIABLES: [&str; 15] = [
     "DBUS_",
     "DISPLAY=",
+    "GPG_AGENT_INFO=",
     "GSM_",
     "GTK_",
     "LANG=",
@@ -50,8 +51,11 @@ const HOST_VARIABLES: [&str; 13] = [
     "SHELL=",
     "SSH_",
     "WAYLAND_",
+    "XAUTHORITY=",
     "XDG_",
 ];
+/// Where in his home a user sets variables of his manager.
+const USER_VARIABLES: &str = ".config/environment.d";
 /// A directory of credentials may contain a symlink to itself.
 const MAX_DEPTH: usize = 8;
 
@@ -171,11 +175,7 @@ impl StartInputs {
         let named = credentials.into_iter().map(|(_, source)| source);
         let named = named.chain(environment.into_iter().map(|(path, _)| path));
         let mut paths = Vec::from_iter(named.map(PathBuf::from).filter(|path| path.is_absolute()));
-        paths.extend(
-            manager
-                .home()?
-                .map(|home| home.join(".config/environment.d")),
-        );
+        paths.extend(manager.home()?.map(|home| home.join(USER_VARIABLES)));
         let environment = variables(&manager.environment()?);
         with_defaults(manager, |defaults| {
             let mut files = Vec::new();
@@ -194,14 +194,13 @@ impl StartInputs {
         })
     }
 
-    /// Returns a variable that a manager with these `assignments` would not give the service.
-    fn lost_variable(&self, assignments: &[String]) -> Option<&String> {
+    /// Returns a variable that a manager with these `assignments` would set differently, or not at all.
+    fn changed_variable(&self, assignments: &[String]) -> Option<String> {
         let present = variables(assignments);
-        let mut all = self.environment.iter();
-        Some(
-            all.find(|(name, digest)| present.get(*name) != Some(digest))?
-                .0,
-        )
+        let mut names = self.environment.keys().chain(present.keys());
+        names
+            .find(|name| self.environment.get(*name) != present.get(*name))
+            .cloned()
     }
 
     /// On the destination: names one in which `unit` would differ from the source's.
@@ -215,7 +214,13 @@ impl StartInputs {
             workload.items.iter().any(|item| item.covers(path))
                 || workload.left.iter().any(|left| path.starts_with(left))
         };
-        let lost = self.lost_variable(&manager.environment()?);
+        // `--leave-dir` has chosen the destination's variables.
+        let is_chosen =
+            |file: &InputFile| file.path.ends_with(USER_VARIABLES) && is_settled(&file.path);
+        let changed = match self.files.iter().any(is_chosen) {
+            true => None,
+            false => self.changed_variable(&manager.environment()?),
+        };
         with_defaults(manager, |defaults| {
             for file in &self.files {
                 if !is_settled(file.target.as_ref().unwrap_or(&file.path))
@@ -237,8 +242,8 @@ impl StartInputs {
                     "{name} (Default{key}=: see systemd-analyze cat-config systemd/{scope}.conf)"
                 )
             });
-            Ok(default.or(lost.map(|variable| {
-                format!("{name} (its manager's ${variable}: run systemctl --{scope} set-environment there, or unset-environment here)")
+            Ok(default.or(changed.map(|variable| {
+                format!("{name} (its manager's ${variable}: make it equal on both hosts with systemctl --{scope} set-environment or unset-environment)")
             })))
         })
     }
@@ -297,19 +302,20 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_of_the_manager_is_lost_unless_it_describes_the_host() {
+    fn a_variable_of_the_manager_must_be_equal_unless_it_describes_the_host() {
         let list = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
         let inputs = StartInputs {
             environment: variables(&list("LANG=C PATH=/bin PROXY=a=b")),
             ..StartInputs::default()
         };
         for (destination, expected) in [
-            ("LANG=de PROXY=a=b OTHER=1", None),
+            ("LANG=de PROXY=a=b XDG_SEAT=1", None),
+            ("PROXY=a=b OTHER=1", Some("OTHER")),
             ("LANG=C PATH=/bin PROXY=a=c", Some("PROXY")),
             ("LANG=C PATH=/bin", Some("PROXY")),
         ] {
-            let lost = inputs.lost_variable(&list(destination));
-            assert_eq!(lost.map(String::as_str), expected, "{destination}");
+            let changed = inputs.changed_variable(&list(destination));
+            assert_eq!(changed.as_deref(), expected, "{destination}");
         }
     }
 }
