@@ -104,7 +104,7 @@ these differences:
 | `SO_TIMESTAMP` of messages that were queued in a unix socket | it is the time at which the program reads the message |
 | `getpeername` of a unix socket whose peer is closed | the peer is recreated without its name |
 | `/proc/sys/kernel/random/boot_id` | it is the destination's, except in podman containers, where the original boot ID is mounted over it |
-| `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | session and user keyrings belong to the host (`session-keyring` refuses a user of Kerberos tickets in one) |
+| `keyctl of -3`, `keyctl of -4`, `keyctl of -5` | session and user keyrings belong to the host (`session-keyring` refuses a process that would miss a key) |
 | the name that `/proc/PID` shows for a deleted file or directory | if that name is in use on the destination, it gets another one, or that of its remaining hard link |
 | `ns:time*`, `timens_offsets` | a time namespace keeps the clocks continuous |
 | `ns:pid*`, `ns:mnt`, `mountinfo` | if PIDs are in use on the destination, a new PID namespace with its own procfs preserves them |

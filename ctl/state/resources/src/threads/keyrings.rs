@@ -35,8 +35,10 @@ pub(super) fn risks(tree: &Tree) -> Vec<Found> {
     let Some(first) = tree.first().filter(|_| tree.container.is_none()) else {
         return found;
     };
-    let uids = BTreeSet::from_iter(tree.processes.iter().map(|image| image.file_user().0));
     let names = invocation_id(first.host_pid()).and_then(|invocation| {
+        let mut uids = BTreeSet::from_iter(tree.processes.iter().map(|image| image.file_user().0));
+        // A daemon that drops its privileges itself keeps the keyring that systemd has made for root.
+        uids.extend(invocation.as_ref().map(|_| 0));
         let of_user = |uid| session_keys(uid, invocation.as_deref());
         uids.into_iter()
             .map(of_user)
