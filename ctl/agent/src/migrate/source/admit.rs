@@ -126,7 +126,9 @@ impl SourceRun<'_> {
                     survey.memory_bytes,
                     &survey.records,
                 );
-                let Obstacles(theirs) = link.receive(limit.max(peer::REPLY_LIMIT))?;
+                let Obstacles(mut theirs) = link.receive(limit.max(peer::REPLY_LIMIT))?;
+                // It takes the age of the `Hello` for skew. This side has compared a fresh reading of its clock.
+                theirs.retain(|report| report.code != destination::CLOCK_SKEW.code);
                 if !archives_root
                     && theirs
                         .iter()
@@ -194,11 +196,9 @@ pub(crate) fn both_sides(
     theirs: Vec<ObstacleReport>,
 ) -> Vec<ObstacleReport> {
     for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
-        // Both sides compare the hosts and report the same obstacles in slightly different words.
-        let is_skew = obstacle.code == destination::CLOCK_SKEW.code;
-        let is_known = |other: &ObstacleReport| {
-            other.code == obstacle.code && (other.object == obstacle.object || is_skew)
-        };
+        // Both sides compare the hosts, and so report the same obstacles.
+        let is_known =
+            |other: &ObstacleReport| other.code == obstacle.code && other.object == obstacle.object;
         if !all.iter().any(is_known) {
             all.push(obstacle);
         }
