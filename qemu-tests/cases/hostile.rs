@@ -176,10 +176,14 @@ fn sandbox(cluster: &Cluster) -> Result<()> {
     configure(node2, ONLY_NOBODY)?;
     let workload = of_nobody(cluster, "set journal=1")?;
     let pid = workload.pid;
-    let told = node1.run_ok(&format!(
-        "pmigctl migrate --json --strategy post-copy {pid} node2"
+    let told = node1.run(&format!("pmigctl migrate {pid} node2"))?;
+    ensure!(
+        !told.success() && told.to_string().contains("--accept agent-confined"),
+        "{told}"
+    );
+    node1.run_ok(&format!(
+        "pmigctl migrate --accept agent-confined --strategy post-copy {pid} node2"
     ))?;
-    ensure!(told.contains("agent-confined"), "{told}");
     node2.run_ok(&format!(
         "grep 'NoNewPrivs:.1' /proc/{pid}/status && grep /user-65534.slice/ /proc/{pid}/cgroup"
     ))?;
