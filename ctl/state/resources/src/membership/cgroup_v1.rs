@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! cgroup v1 membership. Each thread joins the cgroup with the same path in the same hierarchy; if it cannot, the
-//! migration reports a note.
+//! cgroup v1 membership. Each thread joins the cgroup with the same path in the same hierarchy; if it cannot, that
+//! is a risk where a controller confines it, and otherwise a note.
 //!
 //! For a peer that is restricted to certain users (`peers.NAME.users`), or an unprivileged user, cgroups are created
 //! and joined with the rights of that user.
 
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;
+use pmig_core::obstacle::source::SETTING_STAYS;
+use pmig_core::obstacle::Obstacle;
 use pmig_host::paths::path_of;
 use pmig_host::report::Report;
 use pmig_image::membership::CgroupPath;
@@ -22,7 +24,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// Notes the cgroups that cannot be joined here.
+/// Reports the cgroups that cannot be joined here.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let all: BTreeSet<&CgroupPath> = tree
         .memberships
@@ -33,9 +35,30 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     // The root of a hierarchy imposes nothing, so nothing is lost without it.
     for cgroup in all.into_iter().filter(|one| one.path != b"/") {
         if let Err(reason) = mount_of(cgroup) {
-            report.add(&CGROUP_V1_DIFFERS, format!("{cgroup} ({reason})"));
+            report.add(loss_of(cgroup), format!("{cgroup} ({reason})"));
         }
     }
+}
+
+/// systemd gives a unit its own limits on each host.
+fn loss_of(cgroup: &CgroupPath) -> &'static Obstacle {
+    match has_controllers(cgroup) && !is_of_unit(cgroup) {
+        true => &SETTING_STAYS,
+        false => &CGROUP_V1_DIFFERS,
+    }
+}
+
+fn has_controllers(cgroup: &CgroupPath) -> bool {
+    cgroup
+        .hierarchy
+        .split(',')
+        .any(|option| !option.starts_with("name="))
+}
+
+fn is_of_unit(cgroup: &CgroupPath) -> bool {
+    cgroup
+        .components()
+        .any(|name| name.ends_with(b".scope") || name.ends_with(b".service"))
 }
 
 /// Returns the mount point of the cgroup's hierarchy, or the reason why the cgroup cannot be joined.
@@ -44,8 +67,7 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
         return Err("the root of a cgroup namespace is unknown");
     }
     // The same unit name here is another login, or another run of the service.
-    let is_unit = |name: &[u8]| name.ends_with(b".scope") || name.ends_with(b".service");
-    if cgroup.components().any(is_unit) {
+    if is_of_unit(cgroup) {
         return Err("it belongs to a systemd unit");
     }
     let options = || cgroup.hierarchy.split(',');
@@ -70,11 +92,10 @@ fn mount_of(cgroup: &CgroupPath) -> Result<PathBuf, &'static str> {
     )
     .to_owned();
     // A newly created cgroup would lack the limits of the original.
-    let has_controllers = options().any(|option| !option.starts_with("name="));
     let directory = cgroup
         .components()
         .fold(root.clone(), |path, name| path.join(path_of(name)));
-    match has_controllers && !directory.is_dir() {
+    match has_controllers(cgroup) && !directory.is_dir() {
         true => Err("it does not exist"),
         false => Ok(root),
     }
@@ -152,6 +173,23 @@ impl Drop for CgroupsV1 {
     fn drop(&mut self) {
         for directory in self.created.iter().rev() {
             let _ = fs::remove_dir(directory);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaving_a_controller_is_a_risk() {
+        for (text, expected) in [
+            ("devices:/jobs", true),
+            ("name=jobs:/first", false),
+            ("pids:/user.slice/session-1.scope", false),
+        ] {
+            let cgroup = CgroupPath::parse(text.as_bytes()).expect("a cgroup");
+            assert_eq!(loss_of(&cgroup).is_risk(), expected, "{text}");
         }
     }
 }
