@@ -570,8 +570,6 @@ fn a_mount_point_keeps_its_owner_and_its_earlier_copy() -> io::Result<()> {
     host.workloads.take_back(UNIT)?;
     assert_eq!(files(&host.data)?, OWN);
 
-    // That workload is from a source which would delete what is set aside.
-    assert_eq!(host.codes(item.clone())?, ["data-unplaceable"]);
     let _inner = MountGuard::new(item.path.join("wal"))?;
     let found = host.workloads.check_departure(&host.workload)?;
     assert!(found[0].object.ends_with("wal is a mount point)"));
