@@ -105,6 +105,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
     let is_left = || is_stale(tree, &of.path, &Stamp::from(&status));
     let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
     let may_replace = offer.contents.flags.get() & CONTENTS_REPLACES != 0;
+    let is_installed = || tree.installed.mark(of.id()).is_some() && !tree.copied.contains(&of.path);
     // Writable files are compared too: one that differs at this point is copied.
     match identity::differs_in(tree, of, &status, CaptureMode::Frozen, open) {
         None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields() {
@@ -119,7 +120,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
             Verdict::Replaces(status, UNTRACED.to_owned())
         }
         // The block deltas compare it. Any other such file is reported with those that are not offered.
-        None if (of.is_writable() || is_left())
+        None if (of.is_writable() || is_left() || may_replace && !is_installed())
             && identity::has_same_contents(tree, of, &status, open).is_none() =>
         {
             match yields() {
@@ -134,10 +135,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),
-        Some(Difference::Content(text))
-            if yields()
-                || tree.installed.mark(of.id()).is_some() && !tree.copied.contains(&of.path) =>
-        {
+        Some(Difference::Content(text)) if yields() || is_installed() => {
             refused(&destination::FILE_DIFFERS, &text)
         }
         Some(Difference::Content(text)) => {

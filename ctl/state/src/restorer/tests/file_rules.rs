@@ -311,6 +311,9 @@ fn a_file_that_was_not_read_is_trusted_only_as_the_same_inode() -> TestResult {
         assert_eq!(refusals(&tree, Frozen, Some(&earlier)), ["file-differs"]);
         manifest::describe(&mut tree, CopyMode::Update, Running)?;
         assert_eq!(refusals(&tree, Running, None), [offered]);
+        tree.contents.clear();
+        manifest::describe(&mut tree, CopyMode::Replace, Running)?;
+        assert_eq!(refusals(&tree, Running, None), ["file-replaced"]);
     }
     Ok(())
 }
