@@ -48,6 +48,8 @@ use std::time::UNIX_EPOCH;
 pub(super) const MTIME: &str = "mtime";
 /// The reason for not trusting a file of which one host has no digest.
 pub const UNVERIFIED: &str = "its contents could not be compared";
+/// Stands for the digest of a file that is known to differ from this host's.
+pub const DIFFERENT: [u8; 32] = [0; 32];
 /// How much is read for one offer, which the peer waits for.
 const MAX_BYTES: u64 = 1 << 30;
 /// How much is read in a freeze. If that is too little, the migration begins anew.

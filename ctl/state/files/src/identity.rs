@@ -181,6 +181,9 @@ pub fn has_same_contents(
     if content(open, status).is_some() || tree.homefs.serves(&open.path) {
         return Some(true);
     }
+    if fingerprint.digest == Some(digests::DIFFERENT) {
+        return Some(false);
+    }
     // No program can set a ctime, so an equal one is that of the same inode, or of its clone.
     let has_ctime = fingerprint.ctime == (status.ctime_seconds, status.ctime_nanoseconds);
     let is_shared = || {

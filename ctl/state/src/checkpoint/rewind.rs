@@ -243,8 +243,8 @@ pub fn plan(
     (rewinds, found)
 }
 
-/// Compares the saved files that have no digest with this host's of the same size and mtime. One that differs gets a digest that
-/// no file has, and one that cannot be read a fingerprint that proves nothing.
+/// Compares the saved files that have no digest with this host's of the same size and mtime. One that cannot be read gets a
+/// fingerprint that proves nothing.
 fn mark_lookalikes(checkpoint: &Checkpoint, tree: &mut Tree) {
     let differs = |saved: &OpenFile| {
         let status = file::status_of_path(&CString::new(saved.path.as_slice())?, false)?;
@@ -266,7 +266,7 @@ fn mark_lookalikes(checkpoint: &Checkpoint, tree: &mut Tree) {
         }
         let digest = match differs(saved).unless_gone() {
             Ok(None | Some(false)) => continue,
-            Ok(Some(true)) => Some([0; 32]),
+            Ok(Some(true)) => Some(digests::DIFFERENT),
             Err(_) => None,
         };
         let accessed = offer.group.iter().filter(|file| digests::is_accessed(file));
@@ -424,7 +424,10 @@ mod tests {
         let path = directory.path().join("input");
         let unpack = |text| {
             fs::write(&path, text)?;
-            File::open(&path)?.set_modified(std::time::UNIX_EPOCH)
+            // Too large for a digest.
+            let file = File::options().write(true).open(&path)?;
+            file.set_len(2 << 30)?;
+            file.set_modified(std::time::UNIX_EPOCH)
         };
         unpack("1.0.1")?;
         tree.copied.roots.push(Root {
