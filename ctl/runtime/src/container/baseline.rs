@@ -189,6 +189,8 @@ fn list(root: &Path) -> io::Result<(Inodes, Xattrs)> {
         }
         all.insert(entry.path, (status.inode, status.kind()));
     }
+    // The engine may give the root directory another owner or mode than the archive has, so that is always sent again.
+    all.remove(&b"/"[..]);
     Ok((all, xattrs))
 }
 
@@ -238,6 +240,7 @@ mod tests {
         let name = root.path().to_owned();
         xattr::change(&name, c"user.note", Some((&b"1"[..], 0)))?;
         let (sent, xattrs) = list(root.path())?;
+        assert_eq!(sent, Inodes::new());
         let baseline = Baseline {
             start: 0,
             sent,
