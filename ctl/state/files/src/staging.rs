@@ -243,8 +243,8 @@ impl StagedFiles {
         Ok(())
     }
 
-    /// Has the file that is replaced at `path` set aside, unless it is an outdated one of the processes themselves. So is one that a
-    /// restore overwrites, as its `flags` say.
+    /// Has the file that is replaced at `path` set aside, unless it is an outdated one of the processes themselves, or its `flags` tell a
+    /// restore to overwrite it.
     fn protect(&mut self, tree: &Tree, path: &[u8], before: Option<Stamp>, flags: u32) {
         let is_outdated = |stamp: Stamp| {
             tree.is_private(path)
