@@ -198,7 +198,7 @@ obstacles! {
         "compare the two; --copy-files=replace or restore --overwrite replaces it";
     FILE_UNVERIFIED, Risk, Destination, "F1", "file-unverified",
         "{object} has the same size and mtime on the destination, but is too large or too busy to compare",
-        "compare the two with b3sum or sha256sum, replace it with --copy-files=replace, or put it on a file system that both hosts mount";
+        "compare the two with sha256sum, replace it with --copy-files=replace, or put it on a shared file system";
     SQLITE_DEVICE, Risk, Destination, "F2", "sqlite-device",
         "the SQLite database {object} has another device number: a second connection of the job could corrupt it",
         "restore the job where it was saved, unless it never opens the database twice at a time";
