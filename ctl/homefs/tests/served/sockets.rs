@@ -345,3 +345,27 @@ print(*map(fails, calls))",
     other.kill().and_then(|()| other.wait()).expect("killed");
     assert_eq!(output, "None None None\nEACCES EPERM EPERM\n");
 }
+
+/// As during a post-copy: the page arrives when somebody waits for it.
+#[test]
+#[ignore = "needs root"]
+fn an_address_in_a_missing_page_leads_home() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let port = listener.local_addr().expect("an address").port();
+    // Only a userfaultfd of root serves the faults of the kernel.
+    let view = Served::with(|setup| (setup.view, setup.uid) = (Some(""), 0));
+    let program = format!(
+        "import ctypes
+libc, page = ctypes.CDLL(None), mmap.mmap(-1, 4096, mmap.MAP_PRIVATE)
+at, faults = ctypes.addressof(ctypes.c_char.from_buffer(page)), libc.syscall(323, 0)
+control = lambda request, *words: fcntl.ioctl(faults, request, struct.pack(f'{{len(words)}}Q', *words))
+control(0xc018aa3f, 0xaa, 0, 0); control(0xc020aa00, at, 4096, 1, 0)
+name = ctypes.create_string_buffer(struct.pack('=H', socket.AF_INET) + struct.pack('!HI8x', {port}, 0x7f000001), 4096)
+def supply():
+    os.read(faults, 32); control(0xc028aa03, at, ctypes.addressof(name), 4096, 0, 0)
+threading.Thread(target=supply, daemon=True).start()
+client = socket.socket()
+print(libc.connect(client.fileno(), ctypes.c_void_p(at), 16))"
+    );
+    assert_eq!(view.python(&program), "0\n");
+}

@@ -156,10 +156,7 @@ fn wire(theirs: &OwnedFd, kind: i32, asked: &Address, [uid, gid]: [u32; 2]) -> i
 impl Interceptor {
     pub(super) fn connect(&self, listener: &Listener, call: &Notification) -> io::Result<Verdict> {
         let [fd, at, length, ..] = call.arguments;
-        let length = (length as u32 as usize).min(size_of::<libc::sockaddr_storage>());
-        // The kernel has the right error for what cannot be read.
-        let name = job::read_memory(call.tid, at, length)?;
-        let Some(asked) = name.as_deref().and_then(sockets::parse) else {
+        let Some(asked) = job::read_address(call.tid, at, length)? else {
             return Ok(Verdict::Continue);
         };
         let mut address = match &asked {

@@ -22,7 +22,6 @@ use pmig_sys::net;
 use pmig_sys::seccomp::Notification;
 use pmig_sys::seccomp::Verdict;
 use pmig_sys::sync::lock;
-use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::net::Ipv4Addr;
@@ -31,7 +30,6 @@ use std::net::SocketAddr;
 use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 
 /// The default start of `net.ipv4.ip_local_port_range`.
 const FIRST_EPHEMERAL: u16 = 32768;
@@ -49,33 +47,26 @@ struct Message {
     has_control: bool,
 }
 
-fn read(memory: &File, address: u64, length: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; length as usize];
-    let result = memory.read_exact_at(&mut bytes, address);
-    result.map(|()| bytes).map_err(|_| Errno::EFAULT.into())
-}
-
-fn read_words(memory: &File, address: u64, count: u64) -> io::Result<Vec<u64>> {
-    let bytes = read(memory, address, 8 * count)?;
+fn read_words(tid: u32, address: u64, count: u64) -> io::Result<Vec<u64>> {
+    let bytes = job::read_memory(tid, address, 8 * count)?;
     Ok(Vec::from_iter(
         bytes.as_chunks().0.iter().copied().map(u64::from_ne_bytes),
     ))
 }
 
 /// Returns the messages of a `sendto`, `sendmsg` or `sendmmsg`.
-fn messages(memory: &File, call: &Notification) -> io::Result<Vec<Message>> {
-    let to = |address, length: u64| {
-        let length = u64::from(length as u32).min(size_of::<libc::sockaddr_in6>() as u64);
-        match sockets::parse(&read(memory, address, length).ok()?)? {
-            Address::Tcp(to) => Some(to),
+fn messages(call: &Notification) -> io::Result<Vec<Message>> {
+    let to = |address, length| {
+        io::Result::Ok(match job::read_address(call.tid, address, length)? {
+            Some(Address::Tcp(to)) => Some(to),
             _ => None,
-        }
+        })
     };
     let [_, first, count, _, name, name_length] = call.arguments;
     let count = match call.call {
         libc::SYS_sendto => {
             return Ok(vec![Message {
-                to: to(name, name_length),
+                to: to(name, name_length)?,
                 vector: None,
                 has_control: false,
             }])
@@ -84,9 +75,9 @@ fn messages(memory: &File, call: &Notification) -> io::Result<Vec<Message>> {
         _ => u64::from(count as u32).min(MAX_PARTS),
     };
     let message = |index| {
-        let header = read_words(memory, first.wrapping_add(index * HEADER), 6)?;
+        let header = read_words(call.tid, first.wrapping_add(index * HEADER), 6)?;
         Ok(Message {
-            to: to(header[0], header[1]),
+            to: to(header[0], header[1])?,
             vector: Some((header[2], header[3])),
             has_control: header[5] != 0,
         })
@@ -98,17 +89,15 @@ fn messages(memory: &File, call: &Notification) -> io::Result<Vec<Message>> {
 pub(super) fn is_local_send(call: &Notification) -> bool {
     let is_local = |message: &Message| message.to.and_then(sockets::at_home).is_none();
     [libc::SYS_sendto, libc::SYS_sendmsg, libc::SYS_sendmmsg].contains(&call.call)
-        && job::open_memory(call.tid)
-            .and_then(|memory| messages(&memory, call))
-            .is_ok_and(|all| all.iter().all(is_local))
+        && messages(call).is_ok_and(|all| all.iter().all(is_local))
 }
 
 impl Message {
-    fn payload(&self, memory: &File, call: &Notification) -> io::Result<Vec<u8>> {
+    fn payload(&self, call: &Notification) -> io::Result<Vec<u8>> {
         let parts = match self.vector {
             _ if self.has_control => return Err(Errno::EINVAL.into()),
             Some((_, count)) if count > MAX_PARTS => return Err(Errno::EMSGSIZE.into()),
-            Some((address, count)) => read_words(memory, address, 2 * count)?,
+            Some((address, count)) => read_words(call.tid, address, 2 * count)?,
             None => call.arguments[1..3].to_vec(),
         };
         let mut payload = Vec::new();
@@ -116,7 +105,7 @@ impl Message {
             if length.saturating_add(payload.len() as u64) > u16::MAX.into() {
                 return Err(Errno::EMSGSIZE.into());
             }
-            payload.extend(read(memory, *address, *length)?);
+            payload.extend(job::read_memory(call.tid, *address, *length)?);
         }
         Ok(payload)
     }
@@ -244,8 +233,8 @@ impl Interceptor {
         if !sockets::is_udp(&socket) {
             return Ok(Verdict::Continue);
         }
-        let (sender, memory) = (UdpSocket::from(socket), job::open_memory(call.tid)?);
-        let (messages, mut routes) = (messages(&memory, call)?, Vec::new());
+        let sender = UdpSocket::from(socket);
+        let (messages, mut routes) = (messages(call)?, Vec::new());
         for message in &messages {
             let route = |asked| self.route(call.tid, (&sender, inode), asked);
             routes.push(message.to.map(route).transpose()?);
@@ -265,7 +254,7 @@ impl Interceptor {
             if let Some(asked) = message.to {
                 self.ensure_allowed(call.tid, Access::UdpPort(asked.port()))?;
             }
-            let (fd, payload) = (sender.as_raw_fd(), message.payload(&memory, call)?);
+            let (fd, payload) = (sender.as_raw_fd(), message.payload(call)?);
             let length = match route {
                 Some(Some(to)) => socket::sendto(fd, &payload, &SockaddrStorage::from(to), flags)?,
                 Some(None) => payload.len(),
@@ -277,7 +266,7 @@ impl Interceptor {
             }
             let length_at = call.arguments[1].wrapping_add(sent * HEADER + LENGTH_AT);
             sent += 1;
-            memory.write_all_at(&(length as u32).to_ne_bytes(), length_at)
+            job::write_memory(call.tid, length_at, &(length as u32).to_ne_bytes())
         };
         match all.try_for_each(send) {
             Err(error) if sent == 0 => Err(error),

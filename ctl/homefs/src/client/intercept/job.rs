@@ -1,6 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Inspects the processes of a view: those whose root directory is in its file system.
 
+use crate::protocol::Address;
+use crate::sockets;
+use nix::errno::Errno;
+use nix::sys::uio;
+use nix::sys::uio::RemoteIoVec;
+use nix::unistd::Pid;
 use pmig_relay::files::FileUser;
 use pmig_relay::program;
 use pmig_sys::file;
@@ -13,9 +19,10 @@ use std::collections::HashSet;
 use std::fs;
 use std::fs::File;
 use std::io;
+use std::io::IoSlice;
+use std::io::IoSliceMut;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -43,20 +50,41 @@ pub(super) fn open_link(task: u32, name: impl AsRef<Path>) -> io::Result<File> {
     options.open(Path::new(&procfs::path::task(task)).join(name))
 }
 
-pub(super) fn open_memory(tid: u32) -> io::Result<File> {
-    inspecting(
-        File::options()
-            .read(true)
-            .write(true)
-            .open(procfs::path::mem(tid)),
-    )
+/// Fails with `EFAULT` if the task does not have that memory. Unlike /proc/PID/mem, it waits for a missing page of a
+/// post-copy (`handle_userfault()`).
+pub(super) fn read_memory(tid: u32, address: u64, length: u64) -> io::Result<Vec<u8>> {
+    let (base, len) = (address as usize, length as usize);
+    let mut bytes = vec![0; len];
+    let count = uio::process_vm_readv(
+        Pid::from_raw(tid as i32),
+        &mut [IoSliceMut::new(&mut bytes)],
+        &[RemoteIoVec { base, len }],
+    );
+    ensure_whole(count, len).map(|()| bytes)
 }
 
-/// Returns `None` if the task does not have that memory.
-pub(super) fn read_memory(tid: u32, address: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
-    let (memory, mut bytes) = (open_memory(tid)?, vec![0; length]);
-    let read = memory.read_exact_at(&mut bytes, address);
-    Ok(read.unless_unreadable()?.map(|()| bytes))
+pub(super) fn write_memory(tid: u32, address: u64, bytes: &[u8]) -> io::Result<()> {
+    let (base, len) = (address as usize, bytes.len());
+    let count = uio::process_vm_writev(
+        Pid::from_raw(tid as i32),
+        &[IoSlice::new(bytes)],
+        &[RemoteIoVec { base, len }],
+    );
+    ensure_whole(count, len)
+}
+
+fn ensure_whole(count: nix::Result<usize>, length: usize) -> io::Result<()> {
+    let is_whole = inspecting(count.map_err(io::Error::from))? == length;
+    is_whole.then_some(()).ok_or(Errno::EFAULT.into())
+}
+
+/// Returns the `struct sockaddr` of a call, or `None` if it is of no interest, or the kernel has the right error for it.
+pub(super) fn read_address(tid: u32, address: u64, length: u64) -> io::Result<Option<Address>> {
+    let length = u64::from(length as u32).min(size_of::<libc::sockaddr_storage>() as u64);
+    match read_memory(tid, address, length) {
+        Err(error) if error.raw_os_error() == Some(libc::EFAULT) => Ok(None),
+        name => Ok(sockets::parse(&name?)),
+    }
 }
 
 /// Returns a copy of a file descriptor, and its inode number.
