@@ -3,25 +3,25 @@
 //!
 //! The module leaves it out of a capture, and restores a process's own filters on top of it.
 
+use pmig_sys::net::rights;
 use pmig_wire::seccomp::VIEW_MARK;
 
 /// The most PIDs. Each takes two of `BPF_MAXINSNS`.
 pub const MAX_PIDS: usize = 2000;
 /// The calls that it hands over whatever their arguments are.
-const ALWAYS: [i64; 5] = [
+const ALWAYS: [i64; 6] = [
     libc::SYS_connect,
+    libc::SYS_sendmmsg,
     libc::SYS_listen,
     libc::SYS_flock,
     libc::SYS_syncfs,
     libc::SYS_sync,
 ];
-/// The calls that may name the receiver of a datagram, each with the index of an argument. `sendto` is handed over if that
-/// has one of these bits, as the size of an IP address does. A filter cannot read the message of the others, so they are
-/// handed over unless they have a flag that only connections need.
-const SENDS: [(i64, u32, u32, bool); 3] = [
-    (libc::SYS_sendto, 5, !0xf, true),
-    (libc::SYS_sendmsg, 2, libc::MSG_NOSIGNAL as u32, false),
-    (libc::SYS_sendmmsg, 3, libc::MSG_NOSIGNAL as u32, false),
+/// The calls that may name a receiver, each with the index of an argument, some bits, and whether it is handed over if that
+/// has one of them, or if it has none. A filter cannot read a `struct msghdr`, so only the proxy's messages are left alone.
+const SENDS: [(i64, u32, u32, bool); 2] = [
+    (libc::SYS_sendto, 5, !0, true),
+    (libc::SYS_sendmsg, 2, rights::UNADDRESSED as u32, false),
 ];
 /// `AUDIT_ARCH_X86_64`
 const ARCHITECTURE: u32 = 0xc000_003e;

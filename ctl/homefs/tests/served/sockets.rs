@@ -285,21 +285,22 @@ def udp(family=socket.AF_INET):
     new = socket.socket(family, socket.SOCK_DGRAM); new.settimeout(8); return new
 home, plain, dual, connected = ('127.0.0.1', {port}), udp(), udp(socket.AF_INET6), udp()
 print(plain.sendto(b'one', home), plain.recv(9))
-print(dual.sendmsg([b't', b'wo'], [], 0, ('::ffff:127.0.0.1', {port})), dual.recv(9))
+print(dual.sendmsg([b't', b'wo'], [], socket.MSG_NOSIGNAL, ('::ffff:127.0.0.1', {port})), dual.recv(9))
 connected.connect(home); print(connected.send(b'three'), connected.recv(9))
 name = ctypes.create_string_buffer(struct.pack('=H', socket.AF_INET) + struct.pack('!HI8x', {port}, 0x7f000001))
 data = ctypes.create_string_buffer(b'four')
 part = ctypes.create_string_buffer(struct.pack('PN', ctypes.addressof(data), 4))
 headers = ctypes.create_string_buffer(2 * struct.pack('PIPN32x', ctypes.addressof(name), 16, ctypes.addressof(part), 1))
-print(ctypes.CDLL(None).sendmmsg(plain.fileno(), headers, 2, 0), headers.raw[120], plain.recv(9), plain.recv(9))
+print(ctypes.CDLL(None).sendmmsg(plain.fileno(), headers, 2, int(socket.MSG_NOSIGNAL)), headers.raw[120], plain.recv(9), plain.recv(9))
 print(plain.sendto(b'lost', ('127.0.0.1', 8125)), fails(lambda: udp().connect(('127.0.0.1', 8125))))
 own = udp(); own.bind(('127.0.0.1', 8126)); plain.sendto(b'own', ('127.0.0.1', 8126))
 print(own.recvfrom(9) == (b'own', ('127.0.0.1', plain.getsockname()[1])))
+print(fails(lambda: socket.socket().sendto(b'fast', socket.MSG_FASTOPEN, home)) in ('ENOTSUP', 'EOPNOTSUPP'))
 print(fails(lambda: plain.sendto(b'', ('192.0.2.1', 9))))"
     );
     assert_eq!(
         view.python(&program),
-        "3 b'eno'\n3 b'owt'\n5 b'eerht'\n2 4 b'ruof' b'ruof'\n4 ECONNREFUSED\nTrue\nENETUNREACH\n"
+        "3 b'eno'\n3 b'owt'\n5 b'eerht'\n2 4 b'ruof' b'ruof'\n4 ECONNREFUSED\nTrue\nTrue\nENETUNREACH\n"
     );
     for stranger in &strangers {
         stranger.set_nonblocking(true).expect("set");

@@ -17,6 +17,8 @@ use std::os::fd::RawFd;
 
 /// The most file descriptors in one message (`SCM_MAX_FD`).
 pub const MAX_FILES: usize = 253;
+/// A flag by which a seccomp filter knows the messages of [`send`], which name no receiver. `____sys_sendmsg()` clears it.
+pub const UNADDRESSED: i32 = libc::MSG_WAITFORONE;
 /// From include/linux/socket.h.
 const SCM_PIDFD: i32 = 4;
 
@@ -46,7 +48,7 @@ pub fn send_as(
     let credentials = sender.map(|[uid, gid]| libc::ucred { pid, uid, gid }.into());
     let mut control = vec![ControlMessage::ScmRights(&numbers)];
     control.extend(credentials.as_ref().map(ControlMessage::ScmCredentials));
-    let flags = MsgFlags::MSG_NOSIGNAL | MsgFlags::MSG_DONTWAIT;
+    let flags = MsgFlags::from_bits_retain(libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT | UNADDRESSED);
     let parts = [IoSlice::new(bytes)];
     Ok(sendmsg::<()>(
         socket.as_raw_fd(),

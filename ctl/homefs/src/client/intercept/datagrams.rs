@@ -230,8 +230,13 @@ impl Interceptor {
 
     pub(super) fn send(&self, call: &Notification) -> io::Result<Verdict> {
         let (socket, inode) = job::copy((call.tid, call.arguments[0] as u32))?;
+        let flags = call.arguments[if call.call == libc::SYS_sendmsg { 2 } else { 3 }] as i32;
         if !sockets::is_udp(&socket) {
-            return Ok(Verdict::Continue);
+            // The error of a host without TCP Fast Open, after which programs call `connect`.
+            return Ok(match flags & libc::MSG_FASTOPEN {
+                0 => Verdict::Continue,
+                _ => Verdict::Failed(libc::EOPNOTSUPP),
+            });
         }
         let sender = UdpSocket::from(socket);
         let (messages, mut routes) = (messages(call)?, Vec::new());
@@ -246,9 +251,7 @@ impl Interceptor {
         {
             return Ok(Verdict::Continue);
         }
-        let flags = call.arguments[if call.call == libc::SYS_sendmsg { 2 } else { 3 }];
-        let flags =
-            MsgFlags::from_bits_retain(flags as i32 & libc::MSG_MORE) | MsgFlags::MSG_DONTWAIT;
+        let flags = MsgFlags::from_bits_retain(flags & libc::MSG_MORE) | MsgFlags::MSG_DONTWAIT;
         let mut sent = 0;
         let send = |(message, route): (&Message, Option<Option<SocketAddr>>)| {
             if let Some(asked) = message.to {
