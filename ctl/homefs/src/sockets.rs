@@ -94,6 +94,12 @@ pub(crate) fn is_udp(socket: &OwnedFd) -> bool {
         && option(libc::SO_DOMAIN) != Some(libc::AF_NETLINK)
 }
 
+pub(crate) fn is_unix_datagram(socket: &OwnedFd) -> bool {
+    let option = |name| net::number_option(socket.as_fd(), (libc::SOL_SOCKET, name)).ok();
+    option(libc::SO_TYPE) == Some(libc::SOCK_DGRAM)
+        && option(libc::SO_DOMAIN) == Some(libc::AF_UNIX)
+}
+
 /// Returns the port of each bound UDP socket of this network namespace, by its inode number.
 pub(crate) fn udp_sockets() -> io::Result<HashMap<u64, u16>> {
     let parse = |line: &str| {

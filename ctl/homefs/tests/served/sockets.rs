@@ -22,6 +22,7 @@ use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
+use std::os::unix::net::UnixDatagram;
 use std::os::unix::net::UnixListener;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
@@ -369,4 +370,23 @@ client = socket.socket()
 print(libc.connect(client.fileno(), ctypes.c_void_p(at), 16))"
     );
     assert_eq!(view.python(&program), "0\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn abstract_datagrams_reach_the_job_and_no_stranger() {
+    let view = Served::view();
+    let network = File::open(format!("/proc/{}/ns/net", view.client.pid)).expect("opened");
+    let name = SocketAddr::from_abstract_name("other").expect("a name");
+    let _stranger =
+        setns::within(network.as_fd(), || UnixDatagram::bind_addr(&name)).expect("bound");
+    let program = "own, sender = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(2))
+own.bind('\\0own')
+for name in ('\\0own', '\\0other'):
+    print(*map(fails, [lambda: sender.sendto(b'.', name), lambda: sender.sendmsg([b'.'], [], 0, name), lambda: sender.connect(name)]))";
+    assert_eq!(
+        view.python(program),
+        "None None None\nECONNREFUSED ECONNREFUSED ECONNREFUSED\n"
+    );
+    view.wait_for_report("@other");
 }

@@ -171,6 +171,7 @@ impl Interceptor {
         if let (Address::Tcp(asked), true) = (&asked, sockets::is_udp(&theirs)) {
             return self.connect_udp(call.tid, (&theirs.into(), inode), *asked);
         }
+        self.ensure_no_stranger(call.tid, &theirs, &asked)?;
         let option = |name| net::number_option(theirs.as_fd(), (libc::SOL_SOCKET, name));
         let kind = option(libc::SO_TYPE)?;
         let is_relayed = match asked {

@@ -5,6 +5,7 @@
 //! or its datagrams are sent there in its name. So the answers come from another port than was asked for.
 
 use crate::client::intercept::job;
+use crate::client::intercept::job::Holder;
 use crate::client::intercept::known::Route;
 use crate::client::intercept::known::Via;
 use crate::client::intercept::landlock::Access;
@@ -30,6 +31,7 @@ use std::net::SocketAddr;
 use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 
 /// The default start of `net.ipv4.ip_local_port_range`.
 const FIRST_EPHEMERAL: u16 = 32768;
@@ -41,7 +43,7 @@ const MAX_PARTS: u64 = 1024;
 
 /// A datagram in a task's memory.
 struct Message {
-    to: Option<SocketAddr>,
+    to: Option<Address>,
     /// The address and the number of its `struct iovec`s, or `None` for `sendto`.
     vector: Option<(u64, u64)>,
     has_control: bool,
@@ -56,12 +58,7 @@ fn read_words(tid: u32, address: u64, count: u64) -> io::Result<Vec<u64>> {
 
 /// Returns the messages of a `sendto`, `sendmsg` or `sendmmsg`.
 fn messages(call: &Notification) -> io::Result<Vec<Message>> {
-    let to = |address, length| {
-        io::Result::Ok(match job::read_address(call.tid, address, length)? {
-            Some(Address::Tcp(to)) => Some(to),
-            _ => None,
-        })
-    };
+    let to = |address, length| job::read_address(call.tid, address, length);
     let [_, first, count, _, name, name_length] = call.arguments;
     let count = match call.call {
         libc::SYS_sendto => {
@@ -87,12 +84,23 @@ fn messages(call: &Notification) -> io::Result<Vec<Message>> {
 
 /// Returns whether a call sends messages, and names no address of the home node.
 pub(super) fn is_local_send(call: &Notification) -> bool {
-    let is_local = |message: &Message| message.to.and_then(sockets::at_home).is_none();
+    let is_local = |message: &Message| match message.to {
+        Some(Address::Tcp(to)) => sockets::at_home(to).is_none(),
+        Some(Address::Abstract(_)) => false,
+        Some(Address::File(_)) | None => true,
+    };
     [libc::SYS_sendto, libc::SYS_sendmsg, libc::SYS_sendmmsg].contains(&call.call)
         && messages(call).is_ok_and(|all| all.iter().all(is_local))
 }
 
 impl Message {
+    fn inet_address(&self) -> Option<SocketAddr> {
+        match self.to {
+            Some(Address::Tcp(to)) => Some(to),
+            _ => None,
+        }
+    }
+
     fn payload(&self, call: &Notification) -> io::Result<Vec<u8>> {
         let parts = match self.vector {
             _ if self.has_control => return Err(Errno::EINVAL.into()),
@@ -212,6 +220,48 @@ impl Interceptor {
         })
     }
 
+    /// Fails if `sender` is a unix datagram socket, and none of the processes has the abstract name `to`. Such datagrams are
+    /// not relayed, and whoever has the name on this host is not the one at home.
+    pub(super) fn ensure_no_stranger(
+        &self,
+        tid: u32,
+        sender: &OwnedFd,
+        to: &Address,
+    ) -> io::Result<()> {
+        let Address::Abstract(name) = to else {
+            return Ok(());
+        };
+        let is_meant = |socket: &OwnedFd, is_peer| {
+            let found = net::name(socket.as_fd(), is_peer).ok();
+            found.as_deref().and_then(sockets::parse).as_ref() == Some(to)
+        };
+        if !sockets::is_unix_datagram(sender)
+            || is_meant(sender, true)
+            || !job::shares_network(tid)?
+        {
+            return Ok(());
+        }
+        let is_receiver = |holder: &Holder| {
+            job::copy(*holder).is_ok_and(|(socket, _)| {
+                sockets::is_unix_datagram(&socket) && is_meant(&socket, false)
+            })
+        };
+        let last = *lock(&self.last_receiver);
+        if last.as_ref().is_some_and(is_receiver) {
+            return Ok(());
+        }
+        let mut holders = self.job.sockets()?.into_iter().map(|(_, holder)| holder);
+        if let Some(holder) = holders.find(is_receiver) {
+            *lock(&self.last_receiver) = Some(holder);
+            return Ok(());
+        }
+        self.report(
+            "datagrams to an abstract socket do not reach the home node",
+            Err(io::Error::other(format!("@{}", name.escape_ascii()))),
+        );
+        Err(Errno::ECONNREFUSED.into())
+    }
+
     pub(super) fn connect_udp(
         &self,
         tid: u32,
@@ -232,6 +282,9 @@ impl Interceptor {
         let (socket, inode) = job::copy((call.tid, call.arguments[0] as u32))?;
         let flags = call.arguments[if call.call == libc::SYS_sendmsg { 2 } else { 3 }] as i32;
         if !sockets::is_udp(&socket) {
+            for to in messages(call)?.into_iter().filter_map(|message| message.to) {
+                self.ensure_no_stranger(call.tid, &socket, &to)?;
+            }
             // The error of a host without TCP Fast Open, after which programs call `connect`.
             return Ok(match flags & libc::MSG_FASTOPEN {
                 0 => Verdict::Continue,
@@ -242,19 +295,19 @@ impl Interceptor {
         let (messages, mut routes) = (messages(call)?, Vec::new());
         for message in &messages {
             let route = |asked| self.route(call.tid, (&sender, inode), asked);
-            routes.push(message.to.map(route).transpose()?);
+            routes.push(message.inet_address().map(route).transpose()?);
         }
         let mut all = messages.iter().zip(routes);
         if all
             .clone()
-            .all(|(message, route)| route == message.to.map(Some))
+            .all(|(message, route)| route == message.inet_address().map(Some))
         {
             return Ok(Verdict::Continue);
         }
         let flags = MsgFlags::from_bits_retain(flags & libc::MSG_MORE) | MsgFlags::MSG_DONTWAIT;
         let mut sent = 0;
         let send = |(message, route): (&Message, Option<Option<SocketAddr>>)| {
-            if let Some(asked) = message.to {
+            if let Some(asked) = message.inet_address() {
                 self.ensure_allowed(call.tid, Access::UdpPort(asked.port()))?;
             }
             let (fd, payload) = (sender.as_raw_fd(), message.payload(call)?);

@@ -19,6 +19,7 @@ mod overlays;
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;
+use crate::client::intercept::job::Holder;
 use crate::client::intercept::job::Job;
 use crate::client::intercept::known::Listeners;
 use crate::client::intercept::known::Route;
@@ -66,6 +67,8 @@ pub(super) struct Interceptor {
     overlays: Overlays,
     listeners: Mutex<Listeners>,
     routes: Mutex<Vec<Route>>,
+    /// Where an abstract datagram socket of the processes was last found, which saves a search.
+    last_receiver: Mutex<Option<Holder>>,
     connections: AtomicU32,
 }
 
@@ -96,6 +99,7 @@ impl Interceptor {
             overlays: Overlays::new(),
             listeners: Mutex::default(),
             routes: Mutex::default(),
+            last_receiver: Mutex::default(),
             connections: AtomicU32::new(0),
         })
     }
