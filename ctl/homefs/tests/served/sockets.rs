@@ -319,7 +319,7 @@ print(fails(lambda: plain.sendto(b'', ('192.0.2.1', 9))))"
     });
 }
 
-/// Without the module, as here, `no_new_privs` stands for any domain.
+/// Without the module, as here, a task that may be in a domain is denied everything.
 #[test]
 #[ignore = "needs root"]
 fn a_landlock_domain_holds_at_home() {
@@ -333,19 +333,24 @@ fn a_landlock_domain_holds_at_home() {
         .uid(NOBODY)
         .spawn()
         .expect("started");
-    let view = Served::with(|setup| (setup.view, setup.pids) = (Some(""), vec![other.id()]));
     let program = format!(
         "import ctypes
 calls = [lambda: socket.socket().connect(('127.0.0.1', {port})), lambda: socket.socket(socket.AF_UNIX).connect('\\0{name}'), lambda: os.kill({}, 0)]
-print(*map(fails, calls))
 libc = ctypes.CDLL(None)
-assert libc.prctl(38, 1, 0, 0, 0) == libc.syscall(446, libc.syscall(444, struct.pack('3Q', 0, 2, 3), 24, 0), 0) == 0
+assert os.geteuid() == 0 or libc.prctl(38, 1, 0, 0, 0) == 0
+print(*map(fails, calls))
+assert libc.syscall(446, libc.syscall(444, struct.pack('3Q', 0, 2, 3), 24, 0), 0) == 0
 print(*map(fails, calls))",
         other.id()
     );
-    let output = view.python(&program);
+    // Root needs no `no_new_privs` for a domain.
+    let outputs = [NOBODY, 0].map(|uid| {
+        let pids = vec![other.id()];
+        Served::with(|setup| (setup.view, setup.uid, setup.pids) = (Some(""), uid, pids))
+            .python(&program)
+    });
     other.kill().and_then(|()| other.wait()).expect("killed");
-    assert_eq!(output, "None None None\nEACCES EPERM EPERM\n");
+    assert_eq!(outputs, ["None None None\nEACCES EPERM EPERM\n"; 2]);
 }
 
 /// As during a post-copy: the page arrives when somebody waits for it.

@@ -373,6 +373,9 @@ obstacles! {
     LANDLOCK_MISSING, Refusal, Destination, "T17", "landlock-missing",
         "Landlock on the destination cannot enforce the domain of the process: {object}",
         "boot the destination with the same kernel, and with landlock first in the parameter lsm=";
+    LANDLOCK_MODULE, Refusal, Destination, "T17", "landlock-module",
+        "the destination's pmig.ko cannot apply the Landlock domain of a visitor: {object}",
+        "stop the agent there, and run rmmod pmig; modprobe pmig";
     CGROUP_V1_DIFFERS, Note, Destination, "T20", "cgroup-v1-differs",
         "the process will be in a different cgroup v1 on the destination: {object}",
         "mount the hierarchy there and create the cgroup, or move the process into it afterwards";

@@ -9,6 +9,7 @@ use nix::errno::Errno;
 use pmig_sys::file;
 use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::procfs::status::Status;
+use pmig_sys::sync::lock;
 use pmig_wire::landlock::rule;
 use pmig_wire::landlock::LandlockDomain;
 use pmig_wire::landlock::LandlockRule;
@@ -83,9 +84,40 @@ fn inodes_of(tid: u32, path: &[u8]) -> io::Result<Vec<(u64, u64)>> {
         .collect()
 }
 
+/// Which tasks may be in a domain, by the calls of `landlock_restrict_self`. A restore of domains makes one too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sandboxed {
+    #[default]
+    None,
+    /// Those with `no_new_privs`, which a task without privileges needs for a domain, and passes on.
+    Unprivileged,
+    Any,
+}
+
+/// Returns the lowest [`Sandboxed`] that includes a task.
+fn class_of(tid: u32) -> io::Result<Sandboxed> {
+    Ok(
+        match Status::read(tid)?.field("NoNewPrivs:").map(str::trim) {
+            Some("0") => Sandboxed::Any,
+            _ => Sandboxed::Unprivileged,
+        },
+    )
+}
+
 impl Interceptor {
+    /// Notes that the task `tid` is about to enter a domain.
+    pub(super) fn note_domain(&self, tid: u32) {
+        let class = class_of(tid).unwrap_or(Sandboxed::Any);
+        let mut sandboxed = lock(&self.sandboxed);
+        *sandboxed = class.max(*sandboxed);
+    }
+
     /// Fails as Landlock does, unless the task `tid` may have this access.
     pub(super) fn ensure_allowed(&self, tid: u32, access: Access<'_>) -> io::Result<()> {
+        let sandboxed = *lock(&self.sandboxed);
+        if sandboxed == Sandboxed::None || sandboxed < class_of(tid)? {
+            return Ok(());
+        }
         let records = NetlinkKernel::connect().and_then(|mut kernel| kernel.landlock_domain(tid));
         let is_allowed = match (records, access) {
             (Ok(records), _) if records.is_empty() => true,
@@ -93,10 +125,7 @@ impl Interceptor {
                 access.is_allowed(&records, &inodes_of(tid, path)?)
             }
             (Ok(records), _) => access.is_allowed(&records, &[]),
-            // As while the module is replaced. Without privileges, a task needs `no_new_privs` to have a domain.
-            (Err(_), _) if Status::read(tid)?.field("NoNewPrivs:").map(str::trim) == Some("0") => {
-                true
-            }
+            // As while the module is replaced.
             (Err(error), _) => {
                 self.report(
                     "a process cannot reach the home node, because its Landlock domain is unknown",

@@ -24,6 +24,7 @@ use crate::client::intercept::job::Job;
 use crate::client::intercept::known::Listeners;
 use crate::client::intercept::known::Route;
 use crate::client::intercept::landlock::Access;
+use crate::client::intercept::landlock::Sandboxed;
 use crate::client::intercept::overlays::Overlays;
 use crate::client::state::Answered;
 use crate::client::state::Client;
@@ -69,6 +70,7 @@ pub(super) struct Interceptor {
     routes: Mutex<Vec<Route>>,
     /// Where an abstract datagram socket of the processes was last found, which saves a search.
     last_receiver: Mutex<Option<Holder>>,
+    sandboxed: Mutex<Sandboxed>,
     connections: AtomicU32,
 }
 
@@ -100,6 +102,7 @@ impl Interceptor {
             listeners: Mutex::default(),
             routes: Mutex::default(),
             last_receiver: Mutex::default(),
+            sandboxed: Mutex::default(),
             connections: AtomicU32::new(0),
         })
     }
@@ -243,6 +246,10 @@ impl Interceptor {
                 || self.ask(|client, sender| sender.send(client.origin.is_some()).unwrap_or(()))?;
             match call.call {
                 libc::SYS_flock => self.flock(listener, call),
+                libc::SYS_landlock_restrict_self => {
+                    self.note_domain(call.tid);
+                    Ok(Verdict::Continue)
+                }
                 _ if !is_committed => Ok(Verdict::Continue),
                 libc::SYS_connect => self.connect(listener, call),
                 libc::SYS_sendto | libc::SYS_sendmsg | libc::SYS_sendmmsg => self.send(call),

@@ -1,18 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives a visitor the seccomp filter by which its connections and signals reach the home node.
 
+use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_relay::filter;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::tasks;
 use pmig_sys::seccomp;
+use pmig_sys::setns;
 use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_vessels::syscall_list::args;
 use pmig_vessels::syscall_list::List;
@@ -90,4 +94,37 @@ pub(crate) fn install(
     helper
         .call("close the seccomp listener", libc::SYS_close, args![number])
         .map(drop)
+}
+
+fn is_sandboxed_visitor(tree: &Tree) -> bool {
+    tree.homefs.view().is_some() && !tree.landlock.domains.is_empty()
+}
+
+/// On the destination: refuses a visitor whose Landlock domains the client could not get from the loaded module.
+pub(super) fn check(tree: &Tree, report: &mut Report) {
+    if !is_sandboxed_visitor(tree) {
+        return;
+    }
+    let query = || {
+        let records = NetlinkKernel::connect()
+            .and_then(|mut kernel| kernel.landlock_domain(std::process::id()));
+        records.map_err(io::Error::other)
+    };
+    if let Err(error) = setns::outside(query) {
+        report.add(&destination::LANDLOCK_MODULE, error.to_string());
+    }
+}
+
+/// Shows the client that there are Landlock domains, by a call that fails. It does not see the module restore them.
+pub(super) fn announce_domains(helper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
+    if !is_sandboxed_visitor(tree) {
+        return Ok(());
+    }
+    let mut list = List::new();
+    list.attempt(
+        "announce Landlock domains",
+        libc::SYS_landlock_restrict_self,
+        args![u32::MAX, 0u32],
+    );
+    helper.run(&list).map(drop)
 }

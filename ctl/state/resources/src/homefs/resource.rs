@@ -63,10 +63,14 @@ impl Resource for HomefsResource {
                 found.extend(shared::refusals(tree));
                 found.extend(network::refusals(tree));
             }),
-            CheckHost(|tree, check| network::check(tree, &mut check.report)),
+            CheckHost(|tree, check| {
+                network::check(tree, &mut check.report);
+                intercept::check(tree, &mut check.report);
+            }),
             RestoreSpawned(|tree, restore, options, _| {
                 intercept::install(restore.helper, tree, options)
             }),
+            RestoreInstalled(|tree, restore| intercept::announce_domains(restore.helper, tree)),
         ]
     }
 }
