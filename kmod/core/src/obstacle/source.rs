@@ -178,6 +178,9 @@ obstacles! {
     SERVED_LOCK, Refusal, Both, "F17", "served-lock",
         "the POSIX write lock on {object} would be free for a moment, since the home node has it on a network mount",
         "try again when the program has released it";
+    IO_URING_NETWORK, Risk, Source, "F19", "io-uring-network",
+        "{object} is an io_uring that connects or sends messages, so its localhost would be the destination's",
+        "disable io_uring in the program";
     DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
         "the working directory {object} is neither on a network file system nor copied",
         "copy it with --copy-files or --copy-dir, or keep the home node: use no such flag, or drain --temporary";

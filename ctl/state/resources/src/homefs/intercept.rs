@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives a visitor the seccomp filter by which its connections and signals reach the home node.
 
+use crate::engine::obstacles::of_file;
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
 use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_host::report::Report;
+use pmig_image::io_uring::RingImage;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_relay::filter;
@@ -21,11 +25,17 @@ use pmig_vessels::spawn_options::SpawnOptions;
 use pmig_vessels::syscall_list::args;
 use pmig_vessels::syscall_list::List;
 use pmig_vessels::vessel::Vessel;
+use pmig_wire::io_uring::REGION_SUBMISSIONS;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+
+/// `IORING_OP_SENDMSG`, `IORING_OP_CONNECT` and `IORING_OP_SENDMSG_ZC`
+const ADDRESSING_OPCODES: [u8; 3] = [9, 16, 48];
+/// The size of `struct io_uring_sqe`, which begins with its opcode.
+const SQE_SIZE: usize = 64;
 
 /// Returns the IDs of the other processes of this host and of their groups. If they are too many for the filter, those of
 /// the user come first, and of these the latest.
@@ -127,4 +137,52 @@ pub(super) fn announce_domains(helper: &Vessel, tree: &Tree) -> Result<(), Vesse
         args![u32::MAX, 0u32],
     );
     helper.run(&list).map(drop)
+}
+
+/// Returns whether the latest SQEs, which stay after their submission, may name a peer. A survey has none.
+fn names_peers(ring: &RingImage) -> bool {
+    ring.data.iter().any(|(data, bytes)| {
+        let mut opcodes = bytes.iter().step_by(SQE_SIZE);
+        data.region.get() == REGION_SUBMISSIONS
+            && opcodes.any(|opcode| ADDRESSING_OPCODES.contains(opcode))
+    })
+}
+
+/// On the home node: returns the rings by which a visitor would get around the filter.
+pub(super) fn risks(tree: &Tree) -> Vec<Found> {
+    let becomes_visitor = tree.homefs.view().is_some() && !tree.homefs.is_away();
+    let rings = tree
+        .rings
+        .iter()
+        .filter(|ring| becomes_visitor && names_peers(ring));
+    rings
+        .map(|ring| of_file(tree, &tree.uses(), ring.id(), &source::IO_URING_NETWORK))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_wire::io_uring::Ring;
+    use pmig_wire::io_uring::RingData;
+    use pmig_wire::io_uring::REGION_QUEUES;
+    use zerocopy::FromZeros;
+
+    #[test]
+    fn only_submissions_that_may_name_a_peer_count() {
+        // libuv submits `IORING_OP_EPOLL_CTL`, which is 29.
+        for (region, offset, byte, expected) in [
+            (REGION_SUBMISSIONS, 64, 16, true),
+            (REGION_SUBMISSIONS, 64, 29, false),
+            (REGION_SUBMISSIONS, 68, 16, false),
+            (REGION_QUEUES, 64, 16, false),
+        ] {
+            let (mut data, mut bytes) = (RingData::new_zeroed(), vec![0; 128]);
+            data.region.set(region);
+            bytes[offset] = byte;
+            let mut ring = RingImage::from(Ring::new_zeroed());
+            ring.data.push((data, bytes));
+            assert_eq!(names_peers(&ring), expected, "{region} {offset} {byte}");
+        }
+    }
 }

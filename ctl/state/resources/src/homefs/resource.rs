@@ -62,6 +62,7 @@ impl Resource for HomefsResource {
                 found.extend(deleted::refusals(tree));
                 found.extend(shared::refusals(tree));
                 found.extend(network::refusals(tree));
+                found.extend(intercept::risks(tree));
             }),
             CheckHost(|tree, check| {
                 network::check(tree, &mut check.report);
