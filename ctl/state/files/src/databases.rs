@@ -43,8 +43,11 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::CString;
+use std::fs;
+use std::fs::File;
 use std::io::Read;
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -53,6 +56,11 @@ const PAGE: usize = 512;
 /// So many random bytes have 221 different values on average.
 const RANDOM_VALUES: usize = 190;
 const MAX_REMEMBERED: usize = 1 << 16;
+/// Bytes of a program that are searched at once.
+const CHUNK: u64 = 1 << 20;
+
+/// Whether a program has SQLite linked in, by its inode and ctime. A freeze does not read it again.
+static PROGRAMS: Mutex<BTreeMap<(FileId, i64), bool>> = Mutex::new(BTreeMap::new());
 
 /// The files in which a survey has seen other data, with their paths. A freeze does not read them again.
 static OTHER_FILES: Mutex<BTreeSet<(FileId, Vec<u8>)>> = Mutex::new(BTreeSet::new());
@@ -135,6 +143,34 @@ fn maps_sqlite(tree: &Tree, image: &Image) -> bool {
     mapped.any(|file| contains(&file.path, "sqlite") || contains(&file.path, "sqlcipher"))
 }
 
+/// Returns whether the program of a process has SQLite linked in, which then contains the header that it writes.
+fn embeds_sqlite(image: &Image) -> std::io::Result<bool> {
+    let link = procfs::path::of(image.host_tid(), "exe");
+    let status = fs::metadata(&link)?;
+    let key = ([status.dev(), status.ino()], status.ctime());
+    if let Some(known) = lock(&PROGRAMS).get(&key) {
+        return Ok(*known);
+    }
+    let is_embedded = contains_magic(File::open(&link)?)?;
+    let mut programs = lock(&PROGRAMS);
+    if programs.len() >= MAX_REMEMBERED {
+        programs.clear();
+    }
+    programs.insert(key, is_embedded);
+    Ok(is_embedded)
+}
+
+fn contains_magic(mut file: impl Read) -> std::io::Result<bool> {
+    let mut bytes = Vec::new();
+    while file.by_ref().take(CHUNK).read_to_end(&mut bytes)? != 0 {
+        if memchr::memmem::find(&bytes, MAGIC).is_some() {
+            return Ok(true);
+        }
+        bytes.drain(..bytes.len().saturating_sub(MAGIC.len()));
+    }
+    Ok(false)
+}
+
 fn is_named_like_database(of: &OpenFile) -> bool {
     let extension = path_of(&of.path).extension().unwrap_or_default();
     ["db", "db3", "sqlite", "sqlite3"]
@@ -163,8 +199,10 @@ fn candidates(
         for holder in uses.descriptors(of.id()) {
             let index = tree.memory_of(holder.place);
             let mut is_likely = || {
-                let maps = || maps_sqlite(tree, &tree.processes[index]);
-                is_named_like_database(of) || *has_library.entry(index).or_insert_with(maps)
+                let image = &tree.processes[index];
+                // A program that cannot be read may have it.
+                let has = || maps_sqlite(tree, image) || embeds_sqlite(image).unwrap_or(true);
+                is_named_like_database(of) || *has_library.entry(index).or_insert_with(has)
             };
             if !of.has(open::WRITE) && !is_likely() {
                 continue;

@@ -204,3 +204,17 @@ fn a_stored_id_must_be_in_the_private_data_of_its_process() {
         [true, true, false, false, false, false, false]
     );
 }
+
+#[test]
+fn a_program_that_embeds_sqlite_is_recognized() -> io::Result<()> {
+    let across_chunks = [&vec![0; CHUNK as usize - 3][..], MAGIC].concat();
+    assert!(contains_magic(&across_chunks[..])?);
+    assert!(!contains_magic(&across_chunks[..across_chunks.len() - 1])?);
+    let mut other = Command::new("sleep").arg("60").spawn()?;
+    // This program contains the header too.
+    let found = [std::process::id(), other.id()]
+        .map(|pid| embeds_sqlite(&pmig_fixtures::image(pid).processes[0]).ok());
+    other.kill().and_then(|()| other.wait())?;
+    assert_eq!(found, [Some(true), Some(false)]);
+    Ok(())
+}
