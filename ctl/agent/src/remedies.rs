@@ -33,12 +33,8 @@ pub(crate) fn spell_out(obstacles: &mut [ObstacleReport], plan: &Plan, records: 
 }
 
 fn remedy(report: &ObstacleReport, workload: &Workload, has_flags: bool) -> Option<String> {
-    let is_meant = |path: &&str| {
-        let rest = report.object.strip_prefix(*path);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(" ("))
-    };
-    let paths = workload.items.iter().filter_map(|item| item.path.to_str());
-    let path = paths.filter(is_meant).max_by_key(|path| path.len())?;
+    let mut paths = workload.items.iter().map(|item| item.path.as_path());
+    let path = paths.find(|path| report.path() == Some(path))?.to_str()?;
     let word = shlex::try_quote(path).ok()?;
     // A JSON string is a TOML string.
     let [name, path] = [workload.name.as_str(), path].map(serde_json::Value::from);
@@ -78,7 +74,9 @@ mod tests {
             items: vec![item("/srv/a"), item("/srv/a (b)")],
             ..Workload::default()
         };
-        let report = Found::new(&DATA_IN_DOUBT, "/srv/a (b) (it holds homes)").report();
+        let report = Found::at(&DATA_IN_DOUBT, Path::new("/srv/a (b)"), "it holds homes").report();
+        let other = Found::at(&DATA_IN_DOUBT, Path::new("/srv/a (1)/db"), "").report();
+        assert_eq!(remedy(&other, &workload, true), None);
         let line = |has_flags| {
             let text = remedy(&report, &workload, has_flags).expect("a remedy");
             text.split('`').nth(1).expect("a line").to_owned()

@@ -64,15 +64,16 @@ fn absorb(outer: &mut Claim, inner: Claim) {
 fn omissions(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
     let reserved = tree.reserved.iter().filter(|path| !path.ends_with(HOLDER));
     let reserved = reserved.map(|path| {
-        let object = format!(
-            "{} (names that begin with .pmig- are reserved)",
-            path.display()
-        );
-        Found::new(&FILE_NOT_COPIED, object)
+        Found::at(
+            &FILE_NOT_COPIED,
+            path,
+            "names that begin with .pmig- are reserved",
+        )
     });
-    let flagged = tree.flagged.iter().map(|(path, letters)| {
-        Found::new(&CHATTR_LOST, format!("{} (+{letters})", path.display()))
-    });
+    let flagged = tree
+        .flagged
+        .iter()
+        .map(|(path, letters)| Found::at(&CHATTR_LOST, path, format!("+{letters}")));
     reserved.chain(flagged)
 }
 
@@ -108,11 +109,10 @@ impl Facts<'_> {
                 .iter()
                 .chain(iter::once(&claim.item.path));
             if let Some(path) = paths.find(|path| path.to_str().is_none()) {
-                let object = format!(
-                    "{} (its name is not UTF-8)",
-                    claim.item.path.join(path).display()
-                );
-                discovery.found.push(Found::new(&DATA_IMMOVABLE, object));
+                let path = claim.item.path.join(path);
+                discovery
+                    .found
+                    .push(Found::at(&DATA_IMMOVABLE, &path, "its name is not UTF-8"));
                 continue;
             }
             discovery.found.extend(omissions(&tree));
@@ -126,13 +126,8 @@ impl Facts<'_> {
                 true => "; a btrfs subvolume, copied as a plain directory",
                 false => "",
             };
-            let object = format!(
-                "{} ({}, {}{caveat})",
-                item.path.display(),
-                ByteSize(item.bytes),
-                item.reason
-            );
-            discovery.found.push(Found::new(note, object));
+            let detail = format!("{}, {}{caveat}", ByteSize(item.bytes), item.reason);
+            discovery.found.push(Found::at(note, &item.path, detail));
             discovery.workload.items.push(item);
         }
         remote_mounts.retain(|point| !excluded.iter().any(|left| point.starts_with(left)));

@@ -367,8 +367,11 @@ pub(crate) fn of_service(
                 .lstat(&area.path)?
                 .is_some_and(|top| reader.may_enter(&top))
         {
-            let object = format!("{} (searched only in part)", area.path.display());
-            risks.push(Found::new(&DATA_UNCLAIMED, object));
+            risks.push(Found::at(
+                &DATA_UNCLAIMED,
+                &area.path,
+                "searched only in part",
+            ));
         }
     }
     Ok((claims, risks))

@@ -352,11 +352,12 @@ mod tests {
                 .backend
                 .filter(|backend| members.iter().all(|(pid, _)| pid != backend))
             {
-                let mut refusal = Found::new(
-                    &pmig_core::obstacle::surroundings::LOCAL_PEER,
-                    format!("TCP 80 (user@7/w{backend} listens there)"),
-                )
-                .report();
+                let mut refusal =
+                    Found::new(&pmig_core::obstacle::surroundings::LOCAL_PEER, "TCP 80")
+                        .about(Some(pmig_proto::Subject::Server(format!(
+                            "user@7/w{backend}"
+                        ))))
+                        .report();
                 refusal.severity = pmig_proto::Severity::Refusal;
                 return Err(Failure::not_movable(vec![refusal]));
             }

@@ -16,6 +16,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
+use pmig_proto::Subject;
 use pmig_proto::Target;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
@@ -338,7 +339,10 @@ fn needed_users(of_system: &[&mut Item], of_users: &[&mut Item]) -> HashSet<u32>
     let obstacles = of_system.iter().flat_map(|item| &item.obstacles);
     let peers =
         Vec::from_iter(obstacles.filter(|peer| peer.refuses() && peer.code == LOCAL_PEER.code));
-    let is_peer = |name: &String| peers.iter().any(|peer| peer.object.contains(name));
+    let is_peer = |name: &String| {
+        let server = Some(Subject::Server(name.clone()));
+        peers.iter().any(|peer| peer.subject == server)
+    };
     let needed = of_users
         .iter()
         .filter(|item| has_stayed(of_system) && item.workload.iter().any(is_peer));

@@ -6,7 +6,9 @@ use pmig_core::obstacle::Obstacle;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Severity;
 use pmig_proto::Side;
+use pmig_proto::Subject;
 use std::fmt::Display;
+use std::path::Path;
 
 /// An obstacle and the object that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub struct Found {
     pub object: String,
     /// The complete message.
     pub message: String,
+    /// What `object` names, if a decision depends on that.
+    pub subject: Option<Subject>,
 }
 
 impl Found {
@@ -26,7 +30,27 @@ impl Found {
             obstacle,
             message: obstacle.message(&object).to_string(),
             object: object.to_string(),
+            subject: None,
         }
+    }
+
+    /// Creates a finding of `obstacle` for `path`. The `detail` follows it in parentheses, unless it is empty.
+    pub fn at(obstacle: &'static Obstacle, path: &Path, detail: impl Display) -> Self {
+        let object = match detail.to_string().as_str() {
+            "" => path.display().to_string(),
+            detail => format!("{} ({detail})", path.display()),
+        };
+        Self::new(obstacle, object).about(Some(path.into()))
+    }
+
+    /// Sets the subject.
+    pub fn about(self, subject: Option<Subject>) -> Self {
+        Self { subject, ..self }
+    }
+
+    /// Returns the path that it concerns, if any.
+    pub fn path(&self) -> Option<&Path> {
+        self.subject.as_ref()?.path()
     }
 
     /// Creates a finding of `obstacle` for the process as a whole.
@@ -35,6 +59,7 @@ impl Found {
             obstacle,
             message: obstacle.message(&"the process").to_string(),
             object: String::new(),
+            subject: None,
         }
     }
 
@@ -62,6 +87,7 @@ impl Found {
             },
             side,
             member: None,
+            subject: self.subject.clone(),
         }
     }
 }
@@ -74,6 +100,7 @@ impl From<&ObstacleReport> for Found {
                 obstacle,
                 object: report.object.clone(),
                 message: report.message.clone(),
+                subject: report.subject.clone(),
             },
             None if report.refuses() => Self::new(
                 &obstacle::destination::REFUSED_BY_PEER,
@@ -101,6 +128,7 @@ mod tests {
             severity: Severity::Refusal,
             side: Side::Destination,
             member: None,
+            subject: None,
         };
         assert!(Found::from(&report).refuses());
         assert!(Found::from(&report).message.contains("from-the-future"));

@@ -13,11 +13,11 @@ pub mod modules;
 pub mod namespaces;
 pub mod paths;
 pub mod process_tree;
-pub mod report;
 pub mod stored_process;
 pub mod unit_name;
 
 pub mod process;
+pub mod report;
 pub mod symlinks;
 pub mod view;
 

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The findings of the admission checks on the destination.
 
+use crate::found::Found;
+use crate::paths::path_of;
 use pmig_core::obstacle::destination::CHECK_FAILED;
 use pmig_core::obstacle::Obstacle;
+use pmig_proto::Subject;
 use std::fmt::Debug;
+use std::fmt::Display;
 use std::io;
 
 /// An obstacle to a migration, or a note about it.
@@ -15,6 +19,18 @@ pub struct Finding {
     pub object: String,
     /// The message for the user.
     pub message: String,
+    /// What `object` names, if a decision depends on that. Each finding about a file has its path.
+    pub subject: Option<Subject>,
+}
+
+impl Finding {
+    /// Returns whether it concerns a path that passes `test`.
+    pub fn has_path(&self, test: impl FnOnce(&[u8]) -> bool) -> bool {
+        match &self.subject {
+            Some(Subject::Path(path)) => test(path),
+            _ => false,
+        }
+    }
 }
 
 /// Collects findings.
@@ -24,11 +40,21 @@ pub struct Report(pub Vec<Finding>);
 impl Report {
     /// Adds a finding of `obstacle` for `object`.
     pub fn add(&mut self, obstacle: &'static Obstacle, object: String) {
-        let message = obstacle.message(&object).to_string();
+        self.push(Found::new(obstacle, object));
+    }
+
+    /// Adds a finding of `obstacle` for `path`; see [`Found::at`].
+    pub fn add_at(&mut self, obstacle: &'static Obstacle, path: &[u8], detail: impl Display) {
+        self.push(Found::at(obstacle, path_of(path), detail));
+    }
+
+    /// Adds `found`.
+    pub fn push(&mut self, found: Found) {
         self.0.push(Finding {
-            code: obstacle.code,
-            object,
-            message,
+            code: found.obstacle.code,
+            object: found.object,
+            message: found.message,
+            subject: found.subject,
         });
     }
 

@@ -92,11 +92,11 @@ pub fn is_foreign(path: &[u8], is_followed: bool) -> bool {
     found.is_err_and(|error| error.raw_os_error() == Some(libc::ELOOP))
 }
 
-/// Describes `object`, which cannot be created in `directory`, adding the reason if that is an untrusted symlink.
-pub fn explain(object: String, directory: &[u8]) -> String {
+/// Returns [`FOREIGN`] if that is why `directory` cannot be used, and otherwise nothing.
+pub fn explain(directory: &[u8]) -> &'static str {
     match is_foreign(directory, true) {
-        true => format!("{object} ({FOREIGN})"),
-        false => object,
+        true => FOREIGN,
+        false => "",
     }
 }
 

@@ -1,8 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Failures and obstacle reports, as they travel between agents and to the command line.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use serde::ser::SerializeStruct;
 use serde::Deserialize;
@@ -184,18 +188,19 @@ impl fmt::Display for FailureCode {
     }
 }
 
-/// Implements `Serialize` for a struct with these fields and then `member`. JSON leaves that out: its message names the member.
-macro_rules! serialize_with_member {
-    ($type:ident: $($field:ident),*) => {
+/// Implements `Serialize` for a struct. JSON leaves out the fields after the semicolon, since its texts say the same.
+macro_rules! serialize_with_internal {
+    ($type:ident: $($field:ident),*; $($internal:ident),*) => {
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let has_member = !serializer.is_human_readable();
-                let Self { $($field,)* member } = self;
-                let count = [$(stringify!($field)),*].len() + usize::from(has_member);
+                let is_binary = !serializer.is_human_readable();
+                let Self { $($field,)* $($internal),* } = self;
+                let internal = usize::from(is_binary) * [$(stringify!($internal)),*].len();
+                let count = [$(stringify!($field)),*].len() + internal;
                 let mut fields = serializer.serialize_struct(stringify!($type), count)?;
                 $(fields.serialize_field(stringify!($field), $field)?;)*
-                if has_member {
-                    fields.serialize_field("member", member)?;
+                if is_binary {
+                    $(fields.serialize_field(stringify!($internal), $internal)?;)*
                 }
                 fields.end()
             }
@@ -203,8 +208,39 @@ macro_rules! serialize_with_member {
     };
 }
 
-serialize_with_member!(ObstacleReport: code, object, message, hint, severity, side);
-serialize_with_member!(Failure: code, owner, phase, side, message, obstacles);
+serialize_with_internal!(ObstacleReport: code, object, message, hint, severity, side; member, subject);
+serialize_with_internal!(Failure: code, owner, phase, side, message, obstacles; member);
+
+/// What an obstacle concerns. Decisions are taken by this and by the code, never by the texts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Subject {
+    /// A file or directory.
+    Path(Vec<u8>),
+    /// A local TCP address.
+    Tcp(SocketAddr),
+    /// A local UDP address.
+    Udp(SocketAddr),
+    /// A process other than the requested one, by its host PID.
+    Process(u32),
+    /// A server on the source, by the name of its workload, unit or program.
+    Server(String),
+}
+
+impl Subject {
+    /// Returns the path, if it is one.
+    pub fn path(&self) -> Option<&Path> {
+        match self {
+            Self::Path(path) => Some(Path::new(OsStr::from_bytes(path))),
+            _ => None,
+        }
+    }
+}
+
+impl From<&Path> for Subject {
+    fn from(path: &Path) -> Self {
+        Self::Path(path.as_os_str().as_bytes().to_vec())
+    }
+}
 
 /// One obstacle, as it is displayed and sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize)]
@@ -223,9 +259,16 @@ pub struct ObstacleReport {
     pub side: Side,
     /// The member of a group that it refuses, unless it concerns all.
     pub member: Option<String>,
+    /// What `object` names, if a decision depends on that. It is not [sanitized](Self::sanitized).
+    pub subject: Option<Subject>,
 }
 
 impl ObstacleReport {
+    /// Returns the path that it concerns, if any.
+    pub fn path(&self) -> Option<&Path> {
+        self.subject.as_ref()?.path()
+    }
+
     /// Replaces control characters, so that a report from a peer is safe to print.
     pub fn sanitized(self) -> Self {
         Self {
@@ -261,7 +304,7 @@ impl ObstacleReport {
     }
 }
 
-/// Size limit of a list of obstacles in bytes, so that every list fits into a message.
+/// Size limit of the texts in a list of obstacles in bytes, so that every list fits into a message. A subject is no longer than its object.
 const MAX_LISTED_BYTES: usize = 256 * 1024;
 
 /// Returns as many of the obstacles as fit into a message, refusals first. A last entry counts those omitted.
@@ -291,6 +334,7 @@ pub fn listed(mut obstacles: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
             severity: first.severity,
             side: first.side,
             member: None,
+            subject: None,
         });
     }
     obstacles
@@ -486,6 +530,7 @@ mod tests {
             severity,
             side: Side::Source,
             member: None,
+            subject: None,
         };
         let mut all: Vec<_> = (0..10_000)
             .map(|number| report(number, Severity::Note))
@@ -512,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_travels_in_messages_and_is_no_json_key() {
+    fn member_and_subject_travel_in_messages_and_are_no_json_keys() {
         let mut refusal = ObstacleReport {
             code: "code".into(),
             object: String::new(),
@@ -521,6 +566,7 @@ mod tests {
             severity: Severity::Refusal,
             side: Side::Source,
             member: None,
+            subject: Some(Subject::Path(b"/srv/\xff".to_vec())),
         };
         let bare = refusal.clone();
         refusal.set_member("db.service");
@@ -533,7 +579,9 @@ mod tests {
         assert_eq!(postcard::from_bytes(&bytes), Ok(failure.clone()));
         let json = serde_json::to_string(&failure).expect("encoded");
         assert!(
-            json.contains("db.service: a: b") && !json.contains("member"),
+            json.contains("db.service: a: b")
+                && !json.contains("member")
+                && !json.contains("subject"),
             "{json}"
         );
         assert_eq!(refusal.without_member(), bare);

@@ -27,6 +27,7 @@ pub use failure::ObstacleReport;
 pub use failure::Owner;
 pub use failure::Severity;
 pub use failure::Side;
+pub use failure::Subject;
 pub use frame::read_body;
 pub use frame::write_body;
 pub use frame::Abort;

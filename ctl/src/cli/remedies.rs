@@ -8,6 +8,7 @@ use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_proto::ObstacleReport;
 use std::ffi::OsString;
+use std::path::Path;
 use std::path::PathBuf;
 
 const SHARE: &str = "put it on a file system that both hosts mount";
@@ -105,7 +106,7 @@ impl GivenFlags {
         let may_copy = refusal.hint.contains("--copy-");
         if may_copy
             && refusal.code == destination::FILE_MISSING.code
-            && is_pseudo_file(&refusal.object)
+            && refusal.path().is_some_and(is_pseudo_file)
         {
             return PSEUDO_FILE;
         }
@@ -116,16 +117,20 @@ impl GivenFlags {
             .filter(|remedy| may_copy || !remedy.contains("--copy-"));
         std::iter::once(refusal.hint.as_str())
             .chain(alternatives)
-            .find(|remedy| !flags_in(remedy).any(|flag| self.has(flag, &refusal.object)))
+            .find(|remedy| !flags_in(remedy).any(|flag| self.has(flag, refusal)))
             .unwrap_or(&refusal.hint)
     }
 
-    fn has(&self, flag: &str, object: &str) -> bool {
+    fn has(&self, flag: &str, refusal: &ObstacleReport) -> bool {
+        // An address, or a directory.
+        let covers = |value: &str| {
+            refusal.object == value || refusal.path().is_some_and(|path| path.starts_with(value))
+        };
         self.single.iter().any(|given| given == flag)
             || self
                 .repeatable
                 .iter()
-                .any(|(given, value)| given == flag && mentions(object, value))
+                .any(|(given, value)| given == flag && covers(value))
     }
 }
 
@@ -134,16 +139,8 @@ fn flags_in(remedy: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.starts_with("--"))
 }
 
-/// Returns whether `object` names this address or directory, or something below it.
-fn mentions(object: &str, value: &str) -> bool {
-    object.split_once(value).is_some_and(|(before, after)| {
-        (before.is_empty() || before.ends_with([' ', '(', '[']))
-            && (after.is_empty() || after.starts_with([' ', ')', ']', '/', ':', ',']))
-    })
-}
-
-fn is_pseudo_file(object: &str) -> bool {
-    let is_below = |directories: &[&str]| directories.iter().any(|top| mentions(object, top));
+fn is_pseudo_file(path: &Path) -> bool {
+    let is_below = |directories: &[&str]| directories.iter().any(|top| path.starts_with(top));
     is_below(&["/proc", "/sys", "/dev"]) && !is_below(&["/dev/shm", "/dev/hugepages"])
 }
 
@@ -152,7 +149,7 @@ mod tests {
     use super::*;
     use pmig_host::found::Found;
 
-    fn remedy(line: &str, obstacle: &'static Obstacle, object: &str) -> String {
+    fn remedy(line: &str, obstacle: &'static Obstacle, path: &str) -> String {
         let words = || {
             ["pmigctl"]
                 .into_iter()
@@ -162,7 +159,7 @@ mod tests {
         crate::cli::command()
             .try_get_matches_from(words())
             .expect(line);
-        let refusal = Found::new(obstacle, object).report();
+        let refusal = Found::at(obstacle, Path::new(path), "").report();
         GivenFlags::parse(crate::cli::command(), words())
             .remedy(&refusal)
             .to_owned()
@@ -208,7 +205,7 @@ mod tests {
             remedy("/sys/fs/cgroup/a.service/memory.pressure"),
             PSEUDO_FILE
         );
-        for path in ["/dev/shm/a", "/srv/sys/a", "/system"] {
+        for path in ["/dev/shm/a", "/srv/sys/a", "/system", "/srv/a /sys/b"] {
             assert_eq!(remedy(path), destination::FILE_MISSING.hint);
         }
     }

@@ -417,16 +417,11 @@ fn unclaimed(plan: &DrainReport, verbose: bool) -> Option<String> {
         return None;
     }
     let notes = plan.processes.iter().flat_map(|item| &item.obstacles);
-    // The object is a path, and then its size and reason in parentheses.
-    let claimed: BTreeSet<&str> = notes
+    let claimed: BTreeSet<_> = notes
         .filter(|note| obstacles::is_of_data(note))
-        .flat_map(|note| {
-            note.object
-                .match_indices(" (")
-                .map(move |(end, _)| &note.object[..end])
-        })
+        .filter_map(|note| note.path())
         .collect();
-    match pmig_discovery::unclaimed_data(|path| claimed.contains(&*path.to_string_lossy())) {
+    match pmig_discovery::unclaimed_data(|path| claimed.contains(path)) {
         Ok(paths) if paths.is_empty() => None,
         Ok(paths) => {
             let paths = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy()));

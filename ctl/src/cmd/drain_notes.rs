@@ -4,14 +4,16 @@
 use crate::cli::obstacles;
 use crate::cmd::table;
 use pmig_agent::api::migrate::Remark;
+use pmig_core::obstacle;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Subject::Tcp;
+use pmig_proto::Subject::Udp;
 use std::collections::BTreeMap;
 use std::io;
 use std::io::Write;
-use std::net::SocketAddr;
 
 /// The notes on sockets that work only while their old host runs.
 static CUT_OFF: [&Obstacle; 3] = [
@@ -45,7 +47,7 @@ impl Subject {
             Self::Clients
         } else if is_among(&EXPECTED)
             || obstacles::is_routine(note)
-            || note.hint.starts_with("nothing to do")
+            || obstacle::find(&note.code).is_some_and(|row| row.hint.starts_with("nothing to do"))
         {
             Self::Detail
         } else {
@@ -70,6 +72,8 @@ struct Note {
     code: String,
     text: String,
     object: String,
+    /// Whether `object` is an address that other hosts can connect to.
+    is_public: bool,
 }
 
 /// Each note once, with the workloads that are known to have it.
@@ -80,11 +84,16 @@ impl Notes {
     /// Adds the notes of one migration. Those of a group have no `job`.
     pub(super) fn add(&mut self, job: Option<&str>, found: &[ObstacleReport], remarks: &[Remark]) {
         let coded = found.iter().filter(|note| !note.refuses()).map(|note| {
+            let is_public = match note.subject {
+                Some(Tcp(address) | Udp(address)) => !address.ip().is_loopback(),
+                _ => false,
+            };
             let note = Note {
                 subject: Subject::of(note),
                 code: note.code.clone(),
                 text: note.message.clone(),
                 object: note.object.clone(),
+                is_public,
             };
             (note, job)
         });
@@ -94,6 +103,7 @@ impl Notes {
                 code: String::new(),
                 text: remark.text.clone(),
                 object: String::new(),
+                is_public: false,
             };
             (note, remark.member.as_deref().or(job))
         });
@@ -112,16 +122,9 @@ impl Notes {
 
     /// Returns the forwarded ports that other hosts can connect to.
     pub(super) fn public_ports(&self) -> Vec<&str> {
-        let is_public = |port: &&str| {
-            let address = port.rsplit(' ').next().map(str::parse::<SocketAddr>);
-            matches!(address, Some(Ok(address)) if !address.ip().is_loopback())
-        };
-        let listeners = self.0.keys();
-        let listeners = listeners.filter(|note| note.code == source::TIE_LISTENER.code);
-        listeners
-            .map(|note| note.object.as_str())
-            .filter(is_public)
-            .collect()
+        let notes = self.0.keys();
+        let ports = notes.filter(|note| note.is_public && note.code == source::TIE_LISTENER.code);
+        ports.map(|note| note.object.as_str()).collect()
     }
 
     /// Writes one line for each kind of note that may need a decision, but at most `limit`.
@@ -172,7 +175,6 @@ fn line((note, names): (&Note, &Vec<String>)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_core::obstacle;
     use pmig_host::found::Found;
 
     fn text(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {

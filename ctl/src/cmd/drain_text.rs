@@ -251,7 +251,10 @@ mod tests {
     /// Seven services, each with every note that exists.
     fn server() -> DrainReport {
         let service = |number: u32| {
-            let found = obstacle::all().map(|row| Found::new(row, format!("TCP 0.0.0.0:{number}")));
+            let address = format!("0.0.0.0:{number}");
+            let subject = address.parse().ok().map(pmig_proto::Subject::Tcp);
+            let found = obstacle::all()
+                .map(|row| Found::new(row, format!("TCP {address}")).about(subject.clone()));
             let notes = found.filter(|found| !found.refuses());
             let process = ProcessFacts {
                 pid: 31330 + number,

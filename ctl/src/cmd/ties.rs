@@ -45,7 +45,8 @@ pub(super) fn among(obstacles: &[ObstacleReport]) -> Vec<Tie> {
             .iter()
             .filter(|one| [DIRECTORY_LOCAL.code, DATA_SHARED.code].contains(&one.code.as_str()));
         note.code == TIE_FILES.code
-            && local.any(|one| one.object.starts_with(&format!("{} (", note.object)))
+            && note.subject.is_some()
+            && local.any(|one| one.subject == note.subject)
     };
     obstacles
         .iter()

@@ -76,7 +76,7 @@ pub(crate) fn is_basis(entry: &Entry, workload: &Workload, item: &DataItem) -> b
 }
 
 pub(crate) fn finding(obstacle: &'static Obstacle, item: &DataItem, cause: impl Display) -> Found {
-    Found::new(obstacle, format!("{} ({cause})", item.path.display()))
+    Found::at(obstacle, &item.path, cause)
 }
 
 /// Fails with the first refusal.
@@ -285,7 +285,7 @@ impl Workloads {
                     format!("migrating with {}", rival.workload.name),
                 ));
             } else if has_equal_copy(item)? {
-                found.push(Found::new(&DATA_SHARED, item.path.display()));
+                found.push(finding(&DATA_SHARED, item, ""));
             } else if let Some(doubt) = &item.doubt {
                 found.push(finding(&DATA_IN_DOUBT, item, doubt));
             } else if let Some(cause) = (!is_managed)
@@ -348,7 +348,7 @@ impl Workloads {
                     ),
                 ),
                 (None, Some(user)) => finding(&DATA_IN_USE, item, user),
-                (None, None) => Found::new(&DATA_DISPLACED, item.path.display()),
+                (None, None) => finding(&DATA_DISPLACED, item, ""),
             };
         Ok(own.into_iter().map(judge).collect())
     }

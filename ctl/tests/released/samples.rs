@@ -18,6 +18,7 @@ pub(crate) fn obstacles() -> Vec<ObstacleReport> {
         severity,
         side,
         member: None,
+        subject: None,
     };
     vec![
         obstacle(Severity::Refusal, Side::Source),

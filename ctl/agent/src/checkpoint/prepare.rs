@@ -373,11 +373,36 @@ fn take_affinity(tree: &mut Tree, caller: u32) {
     }
 }
 
+/// The obstacles whose remedies name options of `migrate`.
+static COPIED_BY_MIGRATE: [&Obstacle; 6] = [
+    &destination::FILE_MISSING,
+    &destination::DATA_IN_DOUBT,
+    &destination::FILE_UNVERIFIED,
+    &destination::FILE_NEWER,
+    &destination::FILE_DIFFERS,
+    &destination::DIRECTORY_MISSING,
+];
+
 /// Replaces the remedies that name options of `migrate`.
 fn with_own_remedy(one: ObstacleReport) -> ObstacleReport {
-    let hint = match one.hint.contains("--copy-") && ![destination::FILE_UNSAVED.code, destination::FILE_KEPT.code].contains(&one.code.as_str()) {
+    let hint = match COPIED_BY_MIGRATE.iter().any(|row| row.code == one.code) {
         true => "put the file back; --overwrite does that for those which `pmigctl inspect` lists as saved".to_owned(),
         false => one.hint,
     };
     ObstacleReport { hint, ..one }.sanitized()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_advises_no_option_of_migrate() {
+        // These name `checkpoint` or `restore`.
+        let own = [&destination::FILE_UNSAVED, &destination::FILE_KEPT];
+        for row in destination::TABLE.iter().filter(|row| !own.contains(row)) {
+            let hint = with_own_remedy(Found::process(row).report()).hint;
+            assert!(!hint.contains("--copy-"), "{}", row.code);
+        }
+    }
 }

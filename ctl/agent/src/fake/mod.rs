@@ -405,6 +405,7 @@ fn obstacle(code: &str, side: Side) -> ObstacleReport {
         severity: Severity::Refusal,
         side,
         member: None,
+        subject: None,
     }
 }
 

@@ -72,6 +72,7 @@ pub(crate) fn found(finding: Finding) -> Found {
         obstacle,
         object: finding.object.clone(),
         message: finding.message.clone(),
+        subject: finding.subject.clone(),
     };
     match pmig_core::obstacle::find(finding.code) {
         Some(obstacle) => report(obstacle),

@@ -22,6 +22,7 @@ use pmig_host::surroundings::Server;
 use pmig_host::surroundings::Usage;
 use pmig_host::unit_name;
 use pmig_host::workload::Workload;
+use pmig_proto::Subject;
 use pmig_runtime::systemd::service;
 use pmig_sys::gone::UnlessGone;
 use std::collections::BTreeMap;
@@ -312,7 +313,8 @@ pub(super) fn difference(
         "{} ({there} listens there on the source, and {here} on the destination{step}{doubt})",
         peer.endpoint
     );
-    (!is_alike && !is_as_before).then(|| Found::new(&LOCAL_PEER, object))
+    let subject = name(peer.server.as_ref()).map(Subject::Server);
+    (!is_alike && !is_as_before).then(|| Found::new(&LOCAL_PEER, object).about(subject))
 }
 
 pub(super) fn compare(

@@ -313,7 +313,7 @@ pub fn check(tree: &Tree, plan: &Plan, is_checkpoint: bool, report: &mut Report)
             Ok(_) if is_checkpoint => &destination::SQLITE_DEVICE,
             _ => &destination::SQLITE_INODE,
         };
-        report.add(obstacle, of.display());
+        report.add_at(obstacle, &of.path, "");
     }
 }
 

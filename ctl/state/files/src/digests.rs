@@ -12,8 +12,12 @@ use crate::held::HeldFile;
 use crate::manifest::is_elsewhere;
 use crate::manifest::is_on_tmpfs;
 use crate::stamp::Stamp;
+use pmig_core::obstacle::destination::FILE_DIFFERS;
+use pmig_core::obstacle::destination::FILE_KEPT;
+use pmig_core::obstacle::destination::FILE_NEWER;
 use pmig_core::obstacle::destination::FILE_UNVERIFIED;
 use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
 use pmig_image::capture_mode::CaptureMode;
 use pmig_image::credentials::assume_user;
 use pmig_image::data::is_replicated;
@@ -39,13 +43,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
-/// Starts the description of a file that differs in nothing else.
-pub(super) const MTIME: &str = "mtime";
 /// The reason for not trusting a file of which one host has no digest.
 pub const UNVERIFIED: &str = "its contents could not be compared";
 /// Stands for the digest of a file that is known to differ from this host's.
@@ -273,27 +276,23 @@ fn read_within(budget: &mut u64, held: &HeldFile, status: &Status) -> Option<Dig
     })
 }
 
-/// Reads the files of a survey that the destination has refused for lack of a digest. One that cannot be read stays refused.
+/// Reads the files of a survey whose refusal a digest may settle. One that cannot be read stays refused.
 pub fn read_refused(survey: impl FnOnce() -> Option<Tree>, obstacles: &[ObstacleReport]) {
-    let details = [format!(" ({MTIME} "), format!(" ({UNVERIFIED})")];
+    let codes = [&FILE_UNVERIFIED, &FILE_DIFFERS, &FILE_NEWER, &FILE_KEPT].map(|row| row.code);
     let refusals = obstacles.iter().filter(|obstacle| obstacle.refuses());
-    let paths: HashSet<&str> = refusals
-        .filter_map(|obstacle| match obstacle.code == FILE_UNVERIFIED.code {
-            true => Some(obstacle.object.as_str()),
-            false => details
-                .iter()
-                .find_map(|detail| Some(obstacle.object.rsplit_once(detail)?.0)),
-        })
+    let paths: HashSet<&Path> = refusals
+        .filter(|obstacle| codes.contains(&obstacle.code.as_str()))
+        .filter_map(ObstacleReport::path)
         .collect();
     if let Some(tree) = (!paths.is_empty()).then(survey).flatten() {
         read(&tree, &paths);
     }
 }
 
-fn read(tree: &Tree, paths: &HashSet<&str>) {
+fn read(tree: &Tree, paths: &HashSet<&Path>) {
     let (uses, places, mut budget) = (tree.uses(), held::places(tree), MAX_BYTES);
     for files in candidates(tree).chunk_by(|file, next| file.object() == next.object()) {
-        if !paths.contains(&*files[0].display()) || !is_readable(&uses, files) {
+        if !paths.contains(path_of(&files[0].path)) || !is_readable(&uses, files) {
             continue;
         }
         let held = held::hold(tree, &uses, &places, files[0]);

@@ -2,7 +2,6 @@
 //! Checks whether a file on this host is the one that the process has open.
 
 use crate::digests;
-use crate::digests::MTIME;
 use crate::manifest::is_elsewhere;
 use pmig_compat::elf;
 use pmig_image::capture_mode::CaptureMode;
@@ -235,7 +234,7 @@ fn content(open: &OpenFile, status: &Status) -> Option<Difference> {
     );
     if (seconds, nanoseconds) != (status.mtime_seconds, status.mtime_nanoseconds) {
         let text = format!(
-            "{MTIME} {}.{:09} here, {seconds}.{nanoseconds:09} on the source",
+            "mtime {}.{:09} here, {seconds}.{nanoseconds:09} on the source",
             status.mtime_seconds, status.mtime_nanoseconds
         );
         return Some(Difference::Content(text));

@@ -185,8 +185,8 @@ pub fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Pla
     if capture_mode == CaptureMode::Running {
         trees.refuse_mixtures();
     }
-    for (obstacle, text) in &trees.findings {
-        report.add(obstacle, text.clone());
+    for found in &trees.findings {
+        report.push(found.clone());
     }
     let described: HashSet<&[u8]> = tree.ways.iter().map(|one| one.path.as_slice()).collect();
     for offer in tree.offered() {
@@ -195,41 +195,28 @@ pub fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Pla
         };
         // One note of the source covers the closed files of a tree, and their directories.
         let is_covered = verdict == Verdict::Made && tree.is_closed_in_copied_tree(offer.first);
-        let object = offer.first.display();
-        let obstacle = match verdict {
+        let path = &offer.first.path;
+        let (obstacle, detail) = match verdict {
             Verdict::Same(_) => continue,
-            Verdict::Made => (&destination::FILE_COPIED, object),
-            Verdict::Replaces(_, text) => {
-                (&destination::FILE_REPLACED, format!("{object} ({text})"))
-            }
-            Verdict::Refused(obstacle, text) => {
-                let text = match text.is_empty() {
-                    true => object,
-                    false => format!("{object} ({text})"),
-                };
-                (obstacle, text)
-            }
+            Verdict::Made => (&destination::FILE_COPIED, String::new()),
+            Verdict::Replaces(_, text) => (&destination::FILE_REPLACED, text),
+            Verdict::Refused(obstacle, text) => (obstacle, text),
         };
         plan.judged.extend(offer.group.iter().map(|of| of.id()));
-        let (obstacle, text) = obstacle;
         // Files in private mounts concern no other process, so they get no note.
         if obstacle.refuses() || !(is_covered || tree.is_private(&offer.first.path)) {
-            report.add(obstacle, text);
+            report.add_at(obstacle, path, detail);
         }
         if obstacle.refuses() {
             continue;
         }
         let (missing, last) = missing_ancestors(&offer.first.path);
         if let Some(odd) = missing.iter().find(|way| !described.contains(**way)) {
-            report.add(
-                &destination::FILE_MISSING,
-                String::from_utf8_lossy(odd).into_owned(),
-            );
+            report.add_at(&destination::FILE_MISSING, odd, "");
         }
         for way in missing.into_iter().filter(|_| !is_covered) {
             if plan.directories.insert(way.to_vec()) {
-                let text = String::from_utf8_lossy(way).into_owned();
-                report.add(&destination::DIRECTORY_MADE, text);
+                report.add_at(&destination::DIRECTORY_MADE, way, "");
             }
         }
         let executed = offer.group.iter().any(|of| {
@@ -240,11 +227,10 @@ pub fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Pla
         });
         let directory = CString::new(last).unwrap_or_default();
         let mount = file::mount_flags(&directory).unwrap_or_default();
-        let text = |what: &str| format!("{} ({what})", offer.first.display());
         if mount.read_only {
-            report.add(&destination::FILE_PERMISSION, text("mounted read-only"));
+            report.add_at(&destination::FILE_PERMISSION, path, "mounted read-only");
         } else if executed && mount.no_exec {
-            report.add(&destination::FILE_PERMISSION, text("mounted noexec"));
+            report.add_at(&destination::FILE_PERMISSION, path, "mounted noexec");
         } else if let Some(huge) = tree.huge_file(offer.first.id()) {
             check_hugetlbfs(offer.first, huge, report);
         } else if capture_mode == CaptureMode::Running {
@@ -256,8 +242,7 @@ pub fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Pla
     let missing = trees.missing.iter().map(|path| path.to_vec());
     plan.directories.extend(missing);
     for (path, _) in trees.fate().removed {
-        let text = String::from_utf8_lossy(&path).into_owned();
-        report.add(&destination::FILE_REMOVED, text);
+        report.add_at(&destination::FILE_REMOVED, &path, "");
     }
     attributes(tree, &plan, report);
     plan
@@ -321,8 +306,8 @@ pub fn look(path: &[u8]) -> io::Result<File> {
 pub fn check_hugetlbfs(of: &OpenFile, huge: &HugetlbImage, report: &mut Report) {
     if !has_pages(of, huge.page_size()) {
         let kilobytes = huge.page_size() >> 10;
-        let text = format!("{} (no hugetlbfs of {kilobytes} KiB)", of.display());
-        report.add(&destination::DIRECTORY_MISSING, text);
+        let text = format!("no hugetlbfs of {kilobytes} KiB");
+        report.add_at(&destination::DIRECTORY_MISSING, &of.path, text);
     }
 }
 

@@ -120,13 +120,9 @@ impl StagedFiles {
         // Sorting by path puts parents before their children.
         let mut ways: BTreeMap<&[u8], &AncestorDirectory> = BTreeMap::new();
         let trees = TreePlan::new(tree);
-        if let Some((_, text)) = trees
-            .findings
-            .iter()
-            .find(|(obstacle, _)| obstacle.refuses())
-        {
+        if let Some(refusal) = trees.findings.iter().find(|found| found.refuses()) {
             return Err(VesselError::FileDiffers {
-                path: text.clone(),
+                path: refusal.object.clone(),
                 difference: "it has changed since admission".to_owned(),
             });
         }

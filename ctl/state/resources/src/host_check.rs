@@ -48,8 +48,8 @@ fn obstacles(tree: &Tree, mode: CaptureMode, resident: u64, survey: Option<&Tree
     if mode == CaptureMode::Running {
         // The data is not here yet, or not complete.
         check.report.0.retain(|finding| {
-            let path = finding.object.split(" (").next().unwrap_or_default();
-            finding.code == destination::SQLITE_INODE.code || !is_replicated(tree, path.as_bytes())
+            finding.code == destination::SQLITE_INODE.code
+                || !finding.has_path(|path| is_replicated(tree, path))
         });
     }
     check.report.0

@@ -8,6 +8,7 @@ use pmig_image::cause::Causes;
 use pmig_image::tree::Tree;
 use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Subject;
 use pmig_resources::namespaces;
 use pmig_wire::process::Namespaces;
 use std::collections::BTreeMap;
@@ -54,9 +55,9 @@ impl NamespaceCauses {
                 .iter_mut()
                 .filter(|report| report.code == obstacle.code)
             {
-                let (name, pid) = match report.object.strip_prefix("process ") {
-                    Some(pid) => (report.object.as_str(), pid.parse().unwrap_or(0)),
-                    None => ("the process", self.root_pid),
+                let (name, pid) = match report.subject {
+                    Some(Subject::Process(pid)) => (report.object.as_str(), pid),
+                    _ => ("the process", self.root_pid),
                 };
                 if let Some(cause) = self.find(obstacle, inode_of, pid) {
                     let text = printable(&cause.text);
@@ -211,7 +212,9 @@ mod tests {
         let [root, child] =
             ["", "unshare --ipc"].map(|launcher| ProcessGuard::start(launcher, "true"));
         let name = format!("process {}", child.0.id());
-        let report = explained(&[&root, &child], Found::new(&source::IPC_NAMESPACE, &name));
+        let found =
+            Found::new(&source::IPC_NAMESPACE, &name).about(Some(Subject::Process(child.0.id())));
+        let report = explained(&[&root, &child], found);
         let cause = format!("it differs from that of process {}", root.0.id());
         assert_eq!(
             report.message,

@@ -10,6 +10,7 @@ use pmig_host::found::Found;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process::CGROUPS;
+use pmig_proto::Subject;
 use pmig_resources::namespaces;
 use pmig_resources::process::proc_settings;
 use pmig_resources::registry::stage;
@@ -98,7 +99,9 @@ fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> V
                     Found::new(obstacle, format!("{thing} of {process}"))
                 }
                 (Some(thing), None) => Found::new(obstacle, thing),
-                (None, Some(process)) => Found::new(obstacle, process),
+                (None, Some(process)) => {
+                    Found::new(obstacle, process).about(Some(Subject::Process(pid)))
+                }
                 (None, None) => Found::process(obstacle),
             };
             if let Object::Descriptor { file, .. } | Object::File { file } = object {

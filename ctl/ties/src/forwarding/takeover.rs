@@ -15,6 +15,7 @@ use pmig_image::tree::Tree;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_proto::Subject;
 use pmig_resources::ties::forwarding::port;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_resources::ties::forwarding::restore;
@@ -50,7 +51,9 @@ pub fn published_conflicts(table: Option<&TieTable>, tree: &Tree) -> Vec<Found> 
         .iter()
         .flat_map(|container| &container.ports)
         .filter(|wanted| held.iter().any(|address| overlap(address, wanted)))
-        .map(|wanted| Found::new(&PORT_TAKEN, format!("TCP {wanted}")))
+        .map(|wanted| {
+            Found::new(&PORT_TAKEN, format!("TCP {wanted}")).about(Some(Subject::Tcp(*wanted)))
+        })
         .collect()
 }
 
@@ -65,22 +68,16 @@ pub fn excuse(table: Option<&TieTable>, tree: &Tree, obstacles: &mut Vec<Found>)
         let is_own = workload.as_ref() == Some(&outlet.record.workload);
         obstacles.retain_mut(|found| {
             let is_file = *found.obstacle == UNIX_PATH_BUSY;
-            // It may have been restarted with another address.
-            let is_taken = |protocol: &str, address: &SocketAddr| {
-                *found.obstacle == PORT_TAKEN
-                    && found.object.starts_with(protocol)
-                    && found.object.ends_with(&format!(":{}", address.port()))
-            };
-            let is_held = outlet
-                .listeners
-                .iter()
-                .any(|listener| match &listener.port {
-                    Port::Unix { .. } => is_file && listener.port.to_string() == found.object,
-                    Port::Tcp { address, .. } | Port::Published { address, .. } => {
-                        is_taken("TCP ", address)
+            let is_held = outlet.listeners.iter().any(|listener| {
+                match (listener.port.subject(), &found.subject) {
+                    // It may have been restarted with another address.
+                    (Subject::Tcp(held), Some(Subject::Tcp(wanted)))
+                    | (Subject::Udp(held), Some(Subject::Udp(wanted))) => {
+                        *found.obstacle == PORT_TAKEN && held.port() == wanted.port()
                     }
-                    Port::Udp { address } => is_taken("UDP ", address),
-                });
+                    (held, wanted) => is_file && *wanted == Some(held),
+                }
+            });
             if is_held && !is_own {
                 let (name, handle) = (
                     &outlet.record.workload.name,
@@ -92,7 +89,7 @@ pub fn excuse(table: Option<&TieTable>, tree: &Tree, obstacles: &mut Vec<Found>)
             // A relayed connection has the name of its listener.
             !(is_own
                 && (is_held
-                    || is_file && matches!(port::is_stale(found.object.as_ref()), Ok(true))))
+                    || is_file && matches!(found.path().map(port::is_stale), Some(Ok(true)))))
         });
     }
 }

@@ -746,7 +746,8 @@ fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {
     let record = agents.depart(root.path(), "db.service".into(), only_ports)?;
     drop(listener);
     transition::after_kill(table, (record.id, Role::Source));
-    let mut obstacles = vec![Found::new(&PORT_TAKEN, format!("TCP {address}"))];
+    let subject = Some(pmig_proto::Subject::Tcp(address));
+    let mut obstacles = vec![Found::new(&PORT_TAKEN, format!("TCP {address}")).about(subject)];
     takeover::excuse(Some(table), &Tree::default(), &mut obstacles);
     assert_eq!(requests::list(table)[0].pid, OLD_PID);
     let remedy = format!("`pmigctl sever {}`", record.workload.handle());

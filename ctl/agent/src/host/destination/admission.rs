@@ -121,19 +121,15 @@ impl HostMachine {
             findings = host_check::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
             findings.retain(|finding| {
-                finding.code == SQLITE_INODE.code || !tree.homefs.serves(finding.object.as_bytes())
+                finding.code == SQLITE_INODE.code
+                    || !finding.has_path(|path| tree.homefs.serves(path))
             });
             // Nor do they beneath mounts that are yet to come. The check has allowed for the data.
-            findings.retain(|finding| {
-                let path = finding
-                    .object
-                    .split(" (")
-                    .next()
-                    .unwrap_or_default()
-                    .as_bytes();
-                data::is_replicated(&tree, path)
-                    || !future.iter().any(|point| is_below(path, point))
-            });
+            let is_covered = |path: &[u8]| {
+                !data::is_replicated(&tree, path)
+                    && future.iter().any(|point| is_below(path, point))
+            };
+            findings.retain(|finding| !finding.has_path(is_covered));
         }
         all.extend(findings.into_iter().map(found));
         pmig_ties::forwarding::takeover::excuse(self.ties.as_deref(), &tree, &mut all);

@@ -182,8 +182,7 @@ impl HostMachine {
             }));
             // The carrier says what becomes of them.
             for item in workload.items.iter().filter(|item| item.carrier.is_some()) {
-                let object = format!("{} (", item.path.display());
-                found.retain(|note| note.refuses() || !note.object.starts_with(&object));
+                found.retain(|note| note.refuses() || note.path() != Some(&item.path));
             }
         }
         Ok(all)

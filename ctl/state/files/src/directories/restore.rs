@@ -41,8 +41,7 @@ pub fn check(tree: &Tree, plan: &mut Plan, report: &mut Report) {
     for way in missing(tree) {
         let is_visible = !way.is_removed() && !tree.is_private(&way.path);
         if plan.directories.insert(way.path.clone()) && is_visible {
-            let text = String::from_utf8_lossy(&way.path).into_owned();
-            report.add(&destination::DIRECTORY_MADE, text);
+            report.add_at(&destination::DIRECTORY_MADE, &way.path, "");
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::undo_log::files::DirectoryChanges;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
 use pmig_host::process_tree::lineage;
@@ -42,6 +43,7 @@ use std::io;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use zerocopy::FromZeros;
 
 const OTHER_TYPE: &str = "another file type here";
@@ -62,7 +64,7 @@ pub(crate) struct TreePlan<'a> {
     /// The symlinks and hard links to create.
     pub(crate) links: Vec<&'a Node>,
     /// Notes and refusals.
-    pub(crate) findings: Vec<(&'static Obstacle, String)>,
+    pub(crate) findings: Vec<Found>,
 }
 
 impl<'a> TreePlan<'a> {
@@ -100,7 +102,8 @@ impl<'a> TreePlan<'a> {
         // Otherwise this host would keep its files in an optional tree, with only a note.
         if let Some(Err(error)) = plan.written.get() {
             let text = format!("a copied directory (cannot tell who writes to it: {error})");
-            plan.findings.push((&destination::FILE_BUSY, text));
+            plan.findings
+                .push(Found::new(&destination::FILE_BUSY, text));
         }
         plan
     }
@@ -129,10 +132,12 @@ impl<'a> TreePlan<'a> {
             });
             if let Err(cause) = walked {
                 // Its single files would only repeat the cause.
-                let name = path_of(&root.path).display();
-                (self.findings).retain(|(_, text)| !text.starts_with(&format!("{name}/")));
-                let text = format!("{name} ({cause})");
-                self.findings.push((&destination::DATA_MIXED, text));
+                let root = path_of(&root.path);
+                let is_inside = |path: &Path| path != root && path.starts_with(root);
+                self.findings
+                    .retain(|found| !found.path().is_some_and(is_inside));
+                self.findings
+                    .push(Found::at(&destination::DATA_MIXED, root, cause));
             }
         }
     }
@@ -217,12 +222,8 @@ impl<'a> TreePlan<'a> {
     }
 
     fn keep(&mut self, path: &'a [u8], obstacle: &'static Obstacle, reason: &str) {
-        let name = path_of(path).display();
-        let text = match reason {
-            "" => name.to_string(),
-            _ => format!("{name} ({reason})"),
-        };
-        self.findings.push((obstacle, text));
+        self.findings
+            .push(Found::at(obstacle, path_of(path), reason));
         self.kept.insert(path);
     }
 
@@ -307,7 +308,7 @@ impl<'a> TreePlan<'a> {
             Verdict::Made => None,
             // Whoever accepts this risk vouches for the file.
             Verdict::Refused(risk, _) if risk.is_risk() && !self.tree.copied.is_optional(path) => {
-                return self.findings.push((risk, offer.first.display()))
+                return self.findings.push(Found::at(risk, path_of(path), ""))
             }
             Verdict::Refused(obstacle, reason) => return self.conflict(path, obstacle, reason),
             Verdict::Replaces(status, _) => {
@@ -403,8 +404,8 @@ impl<'a> TreePlan<'a> {
         if let Some((obstacle, reason)) = objection {
             return self.conflict(path, obstacle, reason);
         }
-        let name = path_of(path).display().to_string();
-        self.findings.push((&destination::FILE_REPLACED, name));
+        self.findings
+            .push(Found::at(&destination::FILE_REPLACED, path_of(path), ""));
         self.links.push(one);
     }
 }

@@ -225,7 +225,7 @@ pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
         let found = plan::look(&of.path).and_then(|own| locate(&own, rule, of.file.position.get()));
         // The restore helper may have other rights, and `restore` reports its errors.
         if matches!(found, Ok(None)) {
-            check.report.add(&DIRECTORY_ORDER, of.display());
+            check.report.add_at(&DIRECTORY_ORDER, &of.path, "");
         }
     }
 }

@@ -141,9 +141,8 @@ fn path(
     (capture_mode, is_known, was_unread): (CaptureMode, bool, bool),
     report: &mut Report,
 ) {
-    let object = of.display();
     let Ok(path) = CString::new(of.path.clone()) else {
-        return report.add(&destination::FILE_MISSING, object);
+        return report.add_at(&destination::FILE_MISSING, &of.path, "");
     };
     let is_among_logs = file_rules::is_among_logs(tree, of.id());
     let status = match file::status_of_path(&path, !of.has(open::NOFOLLOW)) {
@@ -153,7 +152,7 @@ fn path(
             if is_among_logs {
                 refuse_data_among_logs(of, report);
             } else if !file_rules::is_log(tree, of.id()) {
-                report.add(&destination::FILE_MISSING, object);
+                report.add_at(&destination::FILE_MISSING, &of.path, "");
             }
             return;
         }
@@ -165,7 +164,7 @@ fn path(
             return
         }
         Err(error) => {
-            return report.add(&destination::FILE_PERMISSION, format!("{object} ({error})"));
+            return report.add_at(&destination::FILE_PERMISSION, &of.path, error);
         }
     };
     let look = || plan::look(&of.path);
@@ -178,16 +177,13 @@ fn path(
     match identity::differs_in(tree, of, &status, capture_mode, look) {
         Some(_) if is_among_logs => return refuse_data_among_logs(of, report),
         Some(Difference::Kind(text)) => {
-            return report.add(
-                &destination::FILE_KIND_DIFFERS,
-                format!("{object} ({text})"),
-            );
+            return report.add_at(&destination::FILE_KIND_DIFFERS, &of.path, text);
         }
         Some(Difference::Content(text)) => {
-            return report.add(&destination::FILE_DIFFERS, format!("{object} ({text})"));
+            return report.add_at(&destination::FILE_DIFFERS, &of.path, text);
         }
         Some(Difference::Build(text)) => {
-            return report.add(&destination::BUILD_DIFFERS, format!("{object} ({text})"));
+            return report.add_at(&destination::BUILD_DIFFERS, &of.path, text);
         }
         // A visitor that comes home has written to this very file.
         None if of.kind() == FileKind::Regular
@@ -197,16 +193,12 @@ fn path(
             && !data::is_replicated(tree, &of.path)
             && is_tmpfs(&path) =>
         {
-            let text = plan::UNTRACED;
-            return report.add(&destination::FILE_DIFFERS, format!("{object} ({text})"));
+            return report.add_at(&destination::FILE_DIFFERS, &of.path, plan::UNTRACED);
         }
         None if !was_unread && identity::has_same_contents(tree, of, &status, look).is_none() => {
             match is_admitted {
-                true => report.add(
-                    &destination::FILE_DIFFERS,
-                    format!("{object} ({})", digests::UNVERIFIED),
-                ),
-                false => report.add(&destination::FILE_UNVERIFIED, object.clone()),
+                true => report.add_at(&destination::FILE_DIFFERS, &of.path, digests::UNVERIFIED),
+                false => report.add_at(&destination::FILE_UNVERIFIED, &of.path, ""),
             }
         }
         None if is_known => return,
@@ -215,13 +207,15 @@ fn path(
     let is_followed = !of.has(open::NOFOLLOW);
     // Only root is restricted in the symlinks that it follows.
     if tree.processes.iter().all(is_root) && symlinks::is_foreign(&of.path, is_followed) {
-        let text = format!("{object} ({})", symlinks::FOREIGN);
-        return report.add(&destination::FILE_PERMISSION, text);
+        return report.add_at(&destination::FILE_PERMISSION, &of.path, symlinks::FOREIGN);
     }
     let is_others = |image: &Image| !may_open(image, of, &status);
     if tree.processes.iter().all(is_others) && !identity::has_same_owner(tree, of, &status) {
-        let text = format!("{object} ({})", identity::OWNER_DIFFERS);
-        return report.add(&destination::FILE_PERMISSION, text);
+        return report.add_at(
+            &destination::FILE_PERMISSION,
+            &of.path,
+            identity::OWNER_DIFFERS,
+        );
     }
     access(tree, uses, of, &path, report);
 }
@@ -229,11 +223,11 @@ fn path(
 /// Names the directory, since the closed files in it matter too.
 fn refuse_data_among_logs(of: &OpenFile, report: &mut Report) {
     let (directory, name) = split(&of.path).unwrap_or_default();
-    let [directory, name] = [directory, name].map(String::from_utf8_lossy);
-    report.add(
-        &destination::DATA_IN_DOUBT,
-        format!("{directory} ({name} is used as data, not as a log)"),
+    let detail = format!(
+        "{} is used as data, not as a log",
+        String::from_utf8_lossy(name)
     );
+    report.add_at(&destination::DATA_IN_DOUBT, directory, detail);
 }
 
 /// Returns whether the file is on tmpfs, and so cannot be shared with another host.
@@ -275,23 +269,16 @@ fn access(tree: &Tree, uses: &Uses<'_>, of: &OpenFile, path: &CString, report: &
     let exec = |(_, one): &(usize, &Vma)| one.flags.get() & vma::EXEC != 0;
     let mapped = || uses.vmas(of.id()).iter().any(exec);
     let file_system = file::mount_flags(path).unwrap_or_default();
-    let object = of.display();
     if of.is_writable() && of.kind() != FileKind::MemoryDevice && file_system.read_only {
-        report.add(
-            &destination::FILE_PERMISSION,
-            format!("{object} (mounted read-only)"),
-        );
+        report.add_at(&destination::FILE_PERMISSION, &of.path, "mounted read-only");
     } else if (executable || mapped()) && file_system.no_exec {
-        report.add(
-            &destination::FILE_PERMISSION,
-            format!("{object} (mounted noexec)"),
-        );
+        report.add_at(&destination::FILE_PERMISSION, &of.path, "mounted noexec");
     } else if of.is_writable()
         && of.kind() == FileKind::Regular
         // The probe of a checkpoint would break that lease.
         && !of.has(open::WRITE_LEASE)
         && file::is_busy(path)
     {
-        report.add(&destination::FILE_BUSY, object);
+        report.add_at(&destination::FILE_BUSY, &of.path, "");
     }
 }

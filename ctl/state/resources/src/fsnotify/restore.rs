@@ -57,13 +57,12 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             || tree.is_private(path) && created.contains(path)
     };
     for (path, mode) in watched(tree).filter(|(path, _)| !is_restored(path)) {
-        let object = display(path);
-        let path = CString::new(path).ok();
-        let status = path.and_then(|path| file::status_of_path(&path, false).ok());
+        let name = CString::new(path).ok();
+        let status = name.and_then(|name| file::status_of_path(&name, false).ok());
         match status {
-            None => report.add(&destination::FILE_MISSING, object),
+            None => report.add_at(&destination::FILE_MISSING, path, ""),
             Some(status) if status.kind() != mode => {
-                report.add(&destination::FILE_KIND_DIFFERS, object);
+                report.add_at(&destination::FILE_KIND_DIFFERS, path, "");
             }
             Some(_) => {}
         }
@@ -78,9 +77,8 @@ pub(crate) fn check_copies(tree: &Tree, plan: &Plan, report: &mut Report) {
         .filter(|of| plan.judged.contains(&of.id()) && !tree.is_private(&of.path));
     let copied: HashSet<&[u8]> = copied.map(|of| of.path.as_slice()).collect();
     for (path, _) in watched(tree).filter(|(path, _)| copied.contains(path)) {
-        let object = String::from_utf8_lossy(path);
-        let text = format!("{object} (a file that is watched cannot be copied)");
-        report.add(&destination::FILE_MISSING, text);
+        let detail = "a file that is watched cannot be copied";
+        report.add_at(&destination::FILE_MISSING, path, detail);
     }
 }
 

@@ -80,15 +80,12 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
         let path = c_path(&of.path)?;
         if let Ok(status) = file::status_of_path(&path, false) {
             if status.kind() != libc::S_IFIFO {
-                report.add(&destination::FILE_KIND_DIFFERS, of.display());
+                report.add_at(&destination::FILE_KIND_DIFFERS, &of.path, "");
             } else {
                 match is_open(&status) {
                     Ok(false) => {}
-                    Ok(true) => report.add(&destination::FIFO_BUSY, of.display()),
-                    Err(error) => report.add(
-                        &destination::FIFO_BUSY,
-                        format!("{} ({error})", of.display()),
-                    ),
+                    Ok(true) => report.add_at(&destination::FIFO_BUSY, &of.path, ""),
+                    Err(error) => report.add_at(&destination::FIFO_BUSY, &of.path, error),
                 }
             }
             return None;
@@ -102,8 +99,11 @@ fn place(of: &OpenFile, plan: &Plan, report: &mut Report) -> Option<(u64, u64)> 
     match is_directory {
         Some(status) if !mount.read_only => Some((status.device, mount.free)),
         _ => {
-            let object = symlinks::explain(of.display(), parent);
-            report.add(&destination::DIRECTORY_MISSING, object);
+            report.add_at(
+                &destination::DIRECTORY_MISSING,
+                &of.path,
+                symlinks::explain(parent),
+            );
             None
         }
     }

@@ -105,14 +105,13 @@ fn set_image(
         if image.place_of(path).is_some() {
             continue;
         }
-        let name = path_of(path).display();
         let added = match objection(tree, &image.user, path) {
             Some(reason) => Err(reason),
             None => add(&mut image, path),
         };
         found.push(match added {
-            Ok(()) => Found::new(&source::TIE_FILES, name),
-            Err(reason) => Found::new(&source::DIRECTORY_NOT_SERVED, format!("{name} ({reason})")),
+            Ok(()) => Found::at(&source::TIE_FILES, path_of(path), ""),
+            Err(reason) => Found::at(&source::DIRECTORY_NOT_SERVED, path_of(path), reason),
         });
     }
     tree.homefs.image = Some(image).filter(|image| !image.directories.is_empty());

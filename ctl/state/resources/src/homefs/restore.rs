@@ -174,7 +174,7 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
                 IS_SHARED | IS_HOME => &destination::DATA_SHARED,
                 _ => &destination::DIRECTORY_LOCAL,
             };
-            Found::new(obstacle, format!("{name} ({reason})"))
+            Found::at(obstacle, path_of(&one.path), reason)
         };
         found.extend(reason.map(own));
         let odd = |flaw| {

@@ -115,7 +115,7 @@ pub fn lost_directories(tree: &Tree, copies_files: bool, options: &SurveyOptions
     };
     let lost = working_directories(tree).into_iter();
     lost.filter(|path| !is_kept(path) && is_local(path))
-        .map(|path| Found::new(obstacle, path_of(path).display()))
+        .map(|path| Found::at(obstacle, path_of(path), ""))
         .collect()
 }
 
@@ -140,7 +140,7 @@ fn go_on(
     let all = image.directories.iter();
     let found = all.map(|one| match image.view {
         Some(_) => Found::new(obstacle, VIEW),
-        None => Found::new(obstacle, path_of(&one.path).display()),
+        None => Found::at(obstacle, path_of(&one.path), ""),
     });
     let found = found.collect();
     tree.homefs.image = is_possible.then_some(image);

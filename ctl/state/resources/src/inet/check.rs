@@ -9,12 +9,14 @@ use crate::service::activation;
 use libc::IPV6_FREEBIND;
 use pmig_core::obstacle::destination;
 use pmig_host::addresses;
+use pmig_host::found::Found;
 use pmig_host::report::Report;
 use pmig_image::inet::address_of;
 use pmig_image::inet::InetSocketImage;
 use pmig_image::namespaces::NamespaceImage;
 use pmig_image::netns::device_name;
 use pmig_image::tree::Tree;
+use pmig_proto::Subject;
 use pmig_sys::net;
 use pmig_sys::setns;
 use pmig_wire::inet::property;
@@ -97,18 +99,20 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         if tree.is_disconnected(end) || activation::is_activated(tree, end.id()) {
             continue;
         }
-        let name = match end.socket.protocol.get() {
-            _ if end.has(property::RAW) => "raw",
-            TCP => "TCP",
-            UDP => "UDP",
-            _ => "ping",
+        let (name, subject) = match end.socket.protocol.get() {
+            _ if end.has(property::RAW) => ("raw", None),
+            TCP => ("TCP", Some(Subject::Tcp(end.own()))),
+            UDP => ("UDP", Some(Subject::Udp(end.own()))),
+            _ => ("ping", None),
         };
         let Err(error) = attempt(end, Port::of(tree, end)) else {
             continue;
         };
         let own = || format!("{name} {}", end.own());
         match error.raw_os_error() {
-            Some(libc::EADDRINUSE) => report.add(&destination::PORT_TAKEN, own()),
+            Some(libc::EADDRINUSE) => {
+                report.push(Found::new(&destination::PORT_TAKEN, own()).about(subject))
+            }
             Some(libc::EACCES) if name == "ping" => report.add(&destination::PING_FORBIDDEN, own()),
             // The route may use a TUN device that is yet to be restored.
             Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::ENODEV)

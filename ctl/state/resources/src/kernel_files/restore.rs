@@ -57,7 +57,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         let is_expected = one.subject.get() == Subject::Host as u32
             && !cgroup::restore::is_in_own_cgroups(tree, &of.path);
         if is_expected && is_missing() {
-            report.add(&destination::FILE_MISSING, of.display());
+            report.add_at(&destination::FILE_MISSING, &of.path, "");
         }
     }
 }

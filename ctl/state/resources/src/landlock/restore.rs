@@ -120,10 +120,7 @@ pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
                 io::ErrorKind::InvalidData => &destination::FILE_KIND_DIFFERS,
                 _ => &destination::FILE_MISSING,
             };
-            report.add(
-                obstacle,
-                format!("{} (a Landlock rule)", path_of(&one.path).display()),
-            );
+            report.add_at(obstacle, &one.path, "a Landlock rule");
         }
     }
 }

@@ -122,8 +122,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let needed: BTreeSet<Vec<u8>> = shown.map(<[u8]>::to_vec).chain(places).collect();
     for path in needed {
         if symlinks::resolve(&path, true).is_err() {
-            let text = path_of(&path).display().to_string();
-            report.add(&destination::MOUNT_MISSING, symlinks::explain(text, &path));
+            report.add_at(&destination::MOUNT_MISSING, &path, symlinks::explain(&path));
         }
     }
 }

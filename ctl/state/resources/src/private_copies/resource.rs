@@ -5,10 +5,12 @@ use crate::engine::prelude::*;
 use crate::private_copies::capture;
 use crate::private_copies::restore;
 use pmig_core::obstacle::destination::PRIVATE_COPY;
+use pmig_host::found::Found;
 use pmig_image::limits::MAX_FILES;
 use pmig_image::records::push_record;
 use pmig_image::references::invalid;
 use pmig_image::references::resolve;
+use pmig_proto::Subject;
 use pmig_wire::filesync::INSTALLED_DELETED;
 use std::collections::BTreeSet;
 
@@ -61,7 +63,10 @@ fn note(tree: &Tree, check: &mut Check<'_>) {
     if paths.len() > NAMED {
         text += &format!(" and {} more", paths.len() - NAMED);
     }
-    check.report.add(&PRIVATE_COPY, text);
+    let first = paths.first().map(|path| Subject::Path(path.clone().into()));
+    check
+        .report
+        .push(Found::new(&PRIVATE_COPY, text).about(first));
 }
 
 fn validate(tree: &Tree) -> Result<(), ImageError> {

@@ -54,9 +54,15 @@ impl Resource for SharesResource {
                         .report
                         .checked(&point, witnesses::verdict(share, tree))
                     {
-                        Some(Verdict::Assumed) => check.report.add(&SHARE_ASSUMED, point),
-                        Some(Verdict::Unproven) => check.report.add(&SHARE_UNPROVEN, point),
-                        Some(Verdict::Differs) => check.report.add(&SHARE_DIFFERS, point),
+                        Some(Verdict::Assumed) => {
+                            check.report.add_at(&SHARE_ASSUMED, &share.point, "")
+                        }
+                        Some(Verdict::Unproven) => {
+                            check.report.add_at(&SHARE_UNPROVEN, &share.point, "")
+                        }
+                        Some(Verdict::Differs) => {
+                            check.report.add_at(&SHARE_DIFFERS, &share.point, "")
+                        }
                         Some(Verdict::Proven) | None => {}
                     }
                 }

@@ -84,11 +84,8 @@ impl FrozenGroup {
             });
         }
         if let Some(path) = self.doubled_file(tree) {
-            let object = format!(
-                "{} (two members of the group use it in /run)",
-                path_of(&path).display()
-            );
-            return Some(Found::new(&source::DATA_IMMOVABLE, object));
+            let cause = "two members of the group use it in /run";
+            return Some(Found::at(&source::DATA_IMMOVABLE, path_of(&path), cause));
         }
         let peer = inet::torn_connection(tree, self)?;
         let message =

@@ -26,7 +26,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         .filter_map(|own| Some(endpoint(tree, own.service.get())?.0));
     for path in paths.collect::<BTreeSet<_>>() {
         if !fs::metadata(&path).is_ok_and(|found| found.file_type().is_socket()) {
-            report.add(&destination::LOG_MISSING, path);
+            report.add_at(&destination::LOG_MISSING, path.as_bytes(), "");
         }
     }
 }

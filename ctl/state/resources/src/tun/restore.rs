@@ -101,7 +101,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     for one in tree.tuns.iter().filter(|one| !one.has(TUN_INSIDE)) {
         let of = tree.file(one.id());
         if let Some(of) = of.filter(|of| symlinks::resolve(&of.path, true).is_err()) {
-            report.add(&destination::FILE_MISSING, of.display());
+            report.add_at(&destination::FILE_MISSING, &of.path, "");
         }
         let Some(device) = &one.device else { continue };
         let name = device_name(&device.name);

@@ -440,24 +440,24 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         let parent = split(name).map_or(&b""[..], |(parent, _)| parent);
         let is_place = planned.iter().any(|way| way.path == parent)
             || (path_of(parent).is_dir() && symlinks::resolve(parent, true).is_ok());
-        let object = path.display().to_string();
         match fs::symlink_metadata(path) {
             _ if !is_place => {
-                let object = symlinks::explain(object, parent);
-                report.add(&destination::DIRECTORY_MISSING, object);
+                report.add_at(
+                    &destination::DIRECTORY_MISSING,
+                    name,
+                    symlinks::explain(parent),
+                );
             }
             Ok(found) if !found.file_type().is_socket() => {
-                report.add(&destination::FILE_KIND_DIFFERS, object);
+                report.add_at(&destination::FILE_KIND_DIFFERS, name, "");
             }
             // On the home node the processes' own server is bound to it.
             Ok(_) if tree.homefs.is_back || tree.homefs.serves(name) => {}
             // A stale socket file is no obstacle.
             Ok(_) => match is_in_use(name) {
                 Ok(false) => {}
-                Ok(true) => report.add(&destination::UNIX_PATH_BUSY, object),
-                Err(error) => {
-                    report.add(&destination::UNIX_PATH_BUSY, format!("{object} ({error})"))
-                }
+                Ok(true) => report.add_at(&destination::UNIX_PATH_BUSY, name, ""),
+                Err(error) => report.add_at(&destination::UNIX_PATH_BUSY, name, error),
             },
             Err(_) => {}
         }

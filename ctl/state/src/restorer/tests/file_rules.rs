@@ -205,7 +205,7 @@ fn a_closed_file_that_was_not_read_is_read_for_the_next_offer() -> TestResult {
             .ok_or(code)?;
         let report = pmig_proto::ObstacleReport {
             code: code.to_owned(),
-            object: found.object.clone(),
+            subject: found.subject.clone(),
             ..pmig_host::found::Found::process(&pmig_core::obstacle::destination::FILE_NEWER)
                 .report()
         };

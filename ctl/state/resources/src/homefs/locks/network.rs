@@ -43,7 +43,7 @@ pub(crate) fn refusals(tree: &Tree) -> Vec<Found> {
 /// On the destination: refuses those on a file system that this host does not share.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     for name in locked(tree, |path| tree.homefs.serves_from_network(path)) {
-        report.add(&SERVED_LOCK, name);
+        report.add_at(&SERVED_LOCK, name.as_bytes(), "");
     }
 }
 

@@ -226,9 +226,8 @@ impl Lifter<'_> {
     fn note_as(&mut self, obstacle: &'static Obstacle, object: String, predicate: &str) {
         let message = format!("{object} {predicate}");
         self.note(Found {
-            obstacle,
-            object,
             message,
+            ..Found::new(obstacle, object)
         });
     }
 
@@ -257,11 +256,11 @@ impl Lifter<'_> {
         if !circumstances.keeps_ports {
             return self.note(Found::new(&source::LISTENER_LEAVES, port));
         }
-        let mut predicate =
-            "stays in use here, and is forwarded to the destination until `pmigctl sever`"
-                .to_owned();
-        predicate += gap_of(self.tree, &port);
-        self.note_as(&source::TIE_LISTENER, port.to_string(), &predicate);
+        let gap = gap_of(self.tree, &port);
+        self.note(Found {
+            message: format!("{port} stays in use here, and is forwarded to the destination until `pmigctl sever`{gap}"),
+            ..Found::new(&source::TIE_LISTENER, &port).about(Some(port.subject()))
+        });
         if !self.plan.ports.contains(&port) {
             self.plan.ports.push(port);
         }

@@ -11,6 +11,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::geteuid;
 use pmig_host::symlinks::Parent;
 use pmig_host::workload::Ancestor;
+use pmig_proto::Subject;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;
@@ -82,6 +83,15 @@ impl fmt::Display for Port {
 }
 
 impl Port {
+    /// Returns it as the subject of an obstacle.
+    pub fn subject(&self) -> Subject {
+        match self {
+            Self::Tcp { address, .. } | Self::Published { address, .. } => Subject::Tcp(*address),
+            Self::Udp { address } => Subject::Udp(*address),
+            Self::Unix { path, .. } => path.as_path().into(),
+        }
+    }
+
     /// Describes the socket file at `path`.
     pub fn of_file(path: &Path, kind: i32) -> io::Result<Self> {
         let access = path.ancestors().map(|path| {
