@@ -13,6 +13,7 @@ use crate::survey::Survey;
 use pmig_compat::limits;
 use pmig_compat::limits::HostLimits;
 use pmig_core::obstacle::destination::SQLITE_INODE;
+use pmig_core::obstacle::source::SERVED_LOCK;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
@@ -121,7 +122,7 @@ impl HostMachine {
             findings = host_check::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
             findings.retain(|finding| {
-                finding.code == SQLITE_INODE.code
+                [SQLITE_INODE.code, SERVED_LOCK.code].contains(&finding.code)
                     || !finding.has_path(|path| tree.homefs.serves(path))
             });
             // Nor do they beneath mounts that are yet to come. The check has allowed for the data.

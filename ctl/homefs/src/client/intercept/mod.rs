@@ -10,6 +10,7 @@
 
 mod connect;
 mod datagrams;
+mod dispatch;
 mod files;
 mod job;
 pub(crate) mod known;
@@ -23,7 +24,6 @@ use crate::client::intercept::job::Holder;
 use crate::client::intercept::job::Job;
 use crate::client::intercept::known::Listeners;
 use crate::client::intercept::known::Route;
-use crate::client::intercept::landlock::Access;
 use crate::client::intercept::landlock::Sandboxed;
 use crate::client::intercept::overlays::Overlays;
 use crate::client::state::Answered;
@@ -40,9 +40,6 @@ use nix::sys::socket::sockopt;
 use pmig_relay::files::ViewSetup;
 use pmig_relay::spec::ChannelId;
 use pmig_sys::process;
-use pmig_sys::seccomp::Listener;
-use pmig_sys::seccomp::Notification;
-use pmig_sys::seccomp::Verdict;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::AtomicBool;
@@ -105,34 +102,6 @@ impl Interceptor {
             sandboxed: Mutex::default(),
             connections: AtomicU32::new(0),
         })
-    }
-
-    /// Serves the listener of a filter. A restore that starts over has a new one.
-    pub(super) fn listen(self: &Arc<Self>, listener: OwnedFd) {
-        let own = self.clone();
-        let serve = move || {
-            let listener = Arc::new(Listener::new(listener)?);
-            // A signal interrupts a call until it is received, so this thread does nothing else.
-            let ((sender, calls), shared) = (mpsc::channel(), listener.clone());
-            spawn(move || {
-                for call in calls {
-                    // These are frequent, and a thread would cost more than they do.
-                    if datagrams::is_local_send(&call) {
-                        drop(shared.answer(&call, Verdict::Continue));
-                        continue;
-                    }
-                    let (own, listener) = (own.clone(), shared.clone());
-                    // The answer fails only if the task has been killed.
-                    spawn(move || drop(listener.answer(&call, own.judge(&listener, &call))));
-                }
-            });
-            while let Some(call) = listener.receive()? {
-                sender.send(call).map_err(io::Error::other)?;
-            }
-            Ok(())
-        };
-        let own = self.clone();
-        spawn(move || own.report("connect() and listen() fail", serve()));
     }
 
     /// After the commit: offers the listeners of the processes at home, for as long as they exist.
@@ -237,54 +206,5 @@ impl Interceptor {
                 Request::Socket(SocketRequest::Take(channel, is_taken)),
             );
         });
-    }
-
-    fn judge(&self, listener: &Listener, call: &Notification) -> Verdict {
-        let judge = || {
-            // The order of the commit may be unread. Before it, the calls are those of the restore.
-            let is_committed = self.is_committed.load(Ordering::Acquire)
-                || self.ask(|client, sender| sender.send(client.origin.is_some()).unwrap_or(()))?;
-            match call.call {
-                libc::SYS_flock => self.flock(listener, call),
-                libc::SYS_landlock_restrict_self => {
-                    self.note_domain(call.tid);
-                    Ok(Verdict::Continue)
-                }
-                _ if !is_committed => Ok(Verdict::Continue),
-                libc::SYS_connect => self.connect(listener, call),
-                libc::SYS_sendto | libc::SYS_sendmsg | libc::SYS_sendmmsg => self.send(call),
-                libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
-                libc::SYS_syncfs => self.syncfs(call),
-                libc::SYS_sync => self.sync(call),
-                _ => self.kill(call),
-            }
-        };
-        judge().unwrap_or_else(|error| match error.raw_os_error() {
-            Some(number) => Verdict::Failed(number),
-            // As with `kernel.yama.ptrace_scope=3`. Failing would also end the connections to other hosts.
-            None => {
-                self.report(
-                    "connections to this host and locks on directories may not reach the home node",
-                    Err(error),
-                );
-                Verdict::Continue
-            }
-        })
-    }
-
-    fn kill(&self, call: &Notification) -> io::Result<Verdict> {
-        let (pid, signal) = (call.arguments[0] as i32, call.arguments[1] as i32);
-        if self.job.is_local_signal(call.tid, pid)? {
-            return Ok(Verdict::Continue);
-        }
-        self.ensure_allowed(call.tid, Access::Signal)?;
-        let user = job::user_of(call.tid)?;
-        Ok(
-            match self.call(call.tid, SocketRequest::Kill { pid, signal, user })? {
-                Some(_) => Verdict::Done,
-                // A process of this host that has the PID is a stranger.
-                None => Verdict::Failed(libc::ESRCH),
-            },
-        )
     }
 }
