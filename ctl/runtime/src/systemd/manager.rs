@@ -266,6 +266,14 @@ impl Manager {
         self.call("SetUnitProperties", &(self.local(name), true, settings))
     }
 
+    /// Makes `name` inactive if it has failed. Only such a unit is sure to be loaded.
+    pub(super) fn reset_failed(self, name: &str) -> io::Result<()> {
+        if word(&self.properties(Some(name), "ActiveState")?, "ActiveState") == "failed" {
+            self.call("ResetFailedUnit", &(unit_name::local(name),))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn call(
         self,
         method: &str,

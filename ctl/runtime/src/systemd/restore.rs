@@ -402,6 +402,8 @@ fn end(name: &str) {
             }
             pid_namespace::remove(name)?;
             Manager::of(name).stop_alone(name)?;
+            // A placeholder that was killed is no failure of the service, which runs elsewhere.
+            Manager::of(name).reset_failed(name)?;
             volatile::remove(name)
         }
     });
