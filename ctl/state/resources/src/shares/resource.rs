@@ -54,6 +54,8 @@ impl Resource for SharesResource {
                         .report
                         .checked(&point, witnesses::verdict(share, tree))
                     {
+                        // Its home's is the original, and the way out has judged the other.
+                        Some(Verdict::Assumed) if tree.homefs.is_back => {}
                         Some(Verdict::Assumed) => {
                             check.report.add_at(&SHARE_ASSUMED, &share.point, "")
                         }
