@@ -8,6 +8,7 @@ use crate::client::intercept::Interceptor;
 use nix::errno::Errno;
 use pmig_sys::file;
 use pmig_sys::kernel::netlink::NetlinkKernel;
+use pmig_sys::landlock;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::sync::lock;
 use pmig_wire::landlock::rule;
@@ -104,6 +105,18 @@ fn class_of(tid: u32) -> io::Result<Sandboxed> {
     )
 }
 
+/// Returns the records of a task's domain; none if it has no domain.
+fn domain_of(tid: u32) -> io::Result<Vec<u8>> {
+    // The module would find no domain.
+    if !landlock::is_first()? {
+        return Err(io::Error::other(
+            "Landlock is not the first security module",
+        ));
+    }
+    let records = NetlinkKernel::connect().and_then(|mut kernel| kernel.landlock_domain(tid));
+    records.map_err(io::Error::other)
+}
+
 impl Interceptor {
     /// Notes that the task `tid` is about to enter a domain.
     pub(super) fn note_domain(&self, tid: u32) {
@@ -118,8 +131,7 @@ impl Interceptor {
         if sandboxed == Sandboxed::None || sandboxed < class_of(tid)? {
             return Ok(());
         }
-        let records = NetlinkKernel::connect().and_then(|mut kernel| kernel.landlock_domain(tid));
-        let is_allowed = match (records, access) {
+        let is_allowed = match (domain_of(tid), access) {
             (Ok(records), _) if records.is_empty() => true,
             (Ok(records), Access::SocketFile(path)) => {
                 access.is_allowed(&records, &inodes_of(tid, path)?)
@@ -129,7 +141,7 @@ impl Interceptor {
             (Err(error), _) => {
                 self.report(
                     "a process cannot reach the home node, because its Landlock domain is unknown",
-                    Err(io::Error::other(error)),
+                    Err(error),
                 );
                 false
             }
