@@ -136,6 +136,15 @@ fn relay_socket(sender: &UdpSocket, target: SocketAddr) -> io::Result<UdpSocket>
 }
 
 impl Interceptor {
+    /// Makes Landlock's checks for a `connect` or a datagram to `port` that is carried out in the name of the task `tid`.
+    fn ensure_may_send(&self, tid: u32, sender: &UdpSocket, port: u16) -> io::Result<()> {
+        self.ensure_allowed(tid, Access::UdpPort(port))?;
+        match sender.local_addr()?.port() {
+            0 => self.ensure_allowed(tid, Access::UdpAutobind),
+            _ => Ok(()),
+        }
+    }
+
     /// Decides where the datagrams of `sender` to `target` go, and relays them if that is the home node.
     fn find_route(&self, tid: u32, sender: &UdpSocket, target: SocketAddr) -> io::Result<Via> {
         let mut receivers = sockets::udp_sockets()?;
@@ -147,6 +156,7 @@ impl Interceptor {
                 return Ok(Via::ThisHost);
             }
         }
+        self.ensure_may_send(tid, sender, target.port())?;
         let (channel, user) = (self.new_channel(), job::user_of(tid)?);
         let request = SocketRequest::Connect {
             channel,
@@ -272,7 +282,7 @@ impl Interceptor {
         if to == Some(asked) {
             return Ok(Verdict::Continue);
         }
-        self.ensure_allowed(tid, Access::UdpPort(asked.port()))?;
+        self.ensure_may_send(tid, sender.0, asked.port())?;
         // At home its first datagram would have brought this error.
         let to = to.ok_or(Errno::ECONNREFUSED)?;
         sender.0.connect(to).map(|()| Verdict::Done)
@@ -308,7 +318,7 @@ impl Interceptor {
         let mut sent = 0;
         let send = |(message, route): (&Message, Option<Option<SocketAddr>>)| {
             if let Some(asked) = message.inet_address() {
-                self.ensure_allowed(call.tid, Access::UdpPort(asked.port()))?;
+                self.ensure_may_send(call.tid, &sender, asked.port())?;
             }
             let (fd, payload) = (sender.as_raw_fd(), message.payload(call)?);
             let length = match route {

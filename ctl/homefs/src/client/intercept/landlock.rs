@@ -24,6 +24,7 @@ use std::path::Path;
 // include/uapi/linux/landlock.h
 const FS_RESOLVE_UNIX: u64 = 1 << 16;
 const NET_CONNECT_TCP: u64 = 1 << 1;
+const NET_BIND_UDP: u64 = 1 << 2;
 const NET_CONNECT_SEND_UDP: u64 = 1 << 3;
 const SCOPE_ABSTRACT_UNIX_SOCKET: u64 = 1;
 const SCOPE_SIGNAL: u64 = 1 << 1;
@@ -33,6 +34,8 @@ const SCOPE_SIGNAL: u64 = 1 << 1;
 pub(super) enum Access<'a> {
     TcpPort(u16),
     UdpPort(u16),
+    /// The automatic bind of a UDP socket, which counts as one to port 0 (`current_check_autobind_udp_socket()`).
+    UdpAutobind,
     /// By its path below the root directory.
     SocketFile(&'a [u8]),
     AbstractSocket,
@@ -56,6 +59,7 @@ impl Access<'_> {
             let (handled, right, port) = match self {
                 Self::TcpPort(port) => (layer.handled.net, NET_CONNECT_TCP, Some(port)),
                 Self::UdpPort(port) => (layer.handled.net, NET_CONNECT_SEND_UDP, Some(port)),
+                Self::UdpAutobind => (layer.handled.net, NET_BIND_UDP, Some(0)),
                 Self::SocketFile(_) => (layer.handled.fs, FS_RESOLVE_UNIX, None),
                 Self::AbstractSocket => (layer.handled.scope, SCOPE_ABSTRACT_UNIX_SOCKET, None),
                 Self::Signal => (layer.handled.scope, SCOPE_SIGNAL, None),
@@ -198,6 +202,18 @@ mod tests {
             record::write(&mut bytes, &rule, &[]).expect("written");
         }
         bytes.0
+    }
+
+    #[test]
+    fn an_automatic_bind_needs_a_rule_for_port_zero() {
+        for (port, right, expected) in [
+            (0, NET_BIND_UDP, true),
+            (80, NET_BIND_UDP, false),
+            (0, NET_CONNECT_SEND_UDP, false),
+        ] {
+            let records = layer(1, [0, 0xf, 0], &[(rule::PORT, port, right)]);
+            assert_eq!(Access::UdpAutobind.is_allowed(&records, &[]), expected);
+        }
     }
 
     #[test]
