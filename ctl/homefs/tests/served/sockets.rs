@@ -319,6 +319,46 @@ print(fails(lambda: plain.sendto(b'', ('192.0.2.1', 9))))"
     });
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_connected_udp_socket_reaches_a_later_receiver_at_home_and_leaves_a_stranger() {
+    let view = Served::view();
+    let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
+    let free = free.expect("an address");
+    let program = format!(
+        "import select, time
+own = socket.socket(type=socket.SOCK_DGRAM); own.connect(('127.0.0.1', {0}))
+def is_refused():
+    own.send(b'lost'); select.select([own], [], [], 20)
+    return own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 111
+def wait_for_another_peer(port):
+    for _ in range(2000):
+        if own.getpeername()[1] != port: return own.getpeername()[1]
+        time.sleep(0.01)
+print(is_refused())
+port = wait_for_another_peer({0}); print(is_refused())
+wait_for_another_peer(port); own.send(b'late'); sys.stdin.read()",
+        free.port()
+    );
+    let (mut child, is_refused) = start(&view, &program);
+    assert_eq!(is_refused, "True");
+    let network = File::open(format!("/proc/{}/ns/net", view.client.pid)).expect("opened");
+    let stranger = setns::within(network.as_fd(), || UdpSocket::bind(free)).expect("bound");
+    let mut is_refused = [0; 5];
+    let output = child.stdout.as_mut().expect("a pipe");
+    output.read_exact(&mut is_refused).expect("read");
+    assert_eq!(&is_refused, b"True\n");
+
+    let receiver = UdpSocket::bind(free).expect("bound");
+    let mut bytes = [0; 4];
+    receiver.set_nonblocking(true).expect("set");
+    until(|| receiver.recv(&mut bytes).is_ok());
+    assert_eq!(&bytes, b"late");
+    stranger.set_nonblocking(true).expect("set");
+    stranger.recv(&mut bytes).expect_err("no datagram");
+    assert!(child.wait().expect("a status").success());
+}
+
 /// Without the module, as here, a task that may be in a domain is denied everything.
 #[test]
 #[ignore = "needs root"]

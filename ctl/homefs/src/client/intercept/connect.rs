@@ -169,7 +169,7 @@ impl Interceptor {
         };
         let (theirs, inode) = job::copy((call.tid, fd as u32))?;
         if let (Address::Tcp(asked), true) = (&asked, sockets::is_udp(&theirs)) {
-            return self.connect_udp(call.tid, (&theirs.into(), inode), *asked);
+            return self.connect_udp((call.tid, fd as u32), (&theirs.into(), inode), *asked);
         }
         self.ensure_no_stranger(call.tid, &theirs, &asked)?;
         let option = |name| net::number_option(theirs.as_fd(), (libc::SOL_SOCKET, name));

@@ -6,6 +6,7 @@
 
 use crate::client::intercept::job;
 use crate::client::intercept::job::Holder;
+use crate::client::intercept::known::EarlySender;
 use crate::client::intercept::known::Route;
 use crate::client::intercept::known::Via;
 use crate::client::intercept::landlock::Access;
@@ -171,8 +172,9 @@ impl Interceptor {
             _ => {
                 let is_server = (1..FIRST_EPHEMERAL).contains(&sender.local_addr()?.port());
                 let is_answer = is_server && target.port() >= FIRST_EPHEMERAL;
-                return Ok(match receivers.is_empty() || is_answer {
-                    true => Via::ThisHost,
+                return Ok(match receivers.is_empty() {
+                    true => Via::Unbound,
+                    false if is_answer => Via::ThisHost,
                     false => Via::Nowhere,
                 });
             }
@@ -191,43 +193,40 @@ impl Interceptor {
         Ok(via)
     }
 
-    /// Returns the address that stands for `asked` on this host, or `None` if nobody is to get the datagrams.
-    fn route(
+    /// Returns where the datagrams of `sender` to `asked` go.
+    fn via(
         &self,
         tid: u32,
         (sender, inode): (&UdpSocket, u64),
         asked: SocketAddr,
-    ) -> io::Result<Option<SocketAddr>> {
-        let is_peer = || sender.peer_addr().ok() == Some(asked);
-        let target = sockets::at_home(asked).filter(|target| target.port() != 0 && !is_peer());
-        let Some(target) = target else {
-            return Ok(Some(asked));
+    ) -> io::Result<Via> {
+        let Some(target) = sockets::at_home(asked).filter(|target| target.port() != 0) else {
+            return Ok(Via::ThisHost);
         };
         let socket = (inode, sender.local_addr()?.port());
         let is_meant = |route: &&Route| (route.socket, route.target) == (socket, target);
-        let known = lock(&self.routes)
-            .iter()
-            .find(is_meant)
-            .map(|route| route.via);
-        let via = match known {
-            Some(via) => via,
-            None if !job::shares_network(tid)? => Via::ThisHost,
-            None => {
-                let via = self.find_route(tid, sender, target)?;
-                let socket = (inode, sender.local_addr()?.port());
-                lock(&self.routes).push(Route {
-                    socket,
-                    target,
-                    via,
-                });
-                via
-            }
-        };
-        Ok(match via {
-            Via::ThisHost => Some(asked),
-            Via::Nowhere => None,
-            Via::Relay { port, .. } => Some(SocketAddr::new(asked.ip(), port)),
-        })
+        if let Some(route) = lock(&self.routes).iter().find(is_meant) {
+            return Ok(route.via);
+        }
+        if !job::shares_network(tid)? {
+            return Ok(Via::ThisHost);
+        }
+        let via = self.find_route(tid, sender, target)?;
+        let socket = (inode, sender.local_addr()?.port());
+        lock(&self.routes).push(Route {
+            socket,
+            target,
+            via,
+        });
+        Ok(via)
+    }
+
+    /// Like [`Self::via`], but a connected socket keeps the peer that it has.
+    fn route(&self, tid: u32, sender: (&UdpSocket, u64), asked: SocketAddr) -> io::Result<Via> {
+        match sender.0.peer_addr().ok() == Some(asked) {
+            true => Ok(Via::ThisHost),
+            false => self.via(tid, sender, asked),
+        }
     }
 
     /// Fails if `sender` is a unix datagram socket, and none of the processes has the abstract name `to`. Such datagrams are
@@ -274,18 +273,92 @@ impl Interceptor {
 
     pub(super) fn connect_udp(
         &self,
-        tid: u32,
-        sender: (&UdpSocket, u64),
+        holder @ (tid, _): Holder,
+        (sender, inode): (&UdpSocket, u64),
         asked: SocketAddr,
     ) -> io::Result<Verdict> {
-        let to = self.route(tid, sender, asked)?;
-        if to == Some(asked) {
+        let via = self.route(tid, (sender, inode), asked)?;
+        if matches!(via, Via::ThisHost) {
             return Ok(Verdict::Continue);
         }
-        self.ensure_may_send(tid, sender.0, asked.port())?;
+        self.ensure_may_send(tid, sender, asked.port())?;
         // At home its first datagram would have brought this error.
-        let to = to.ok_or(Errno::ECONNREFUSED)?;
-        sender.0.connect(to).map(|()| Verdict::Done)
+        sender.connect(via.address(asked).ok_or(Errno::ECONNREFUSED)?)?;
+        if matches!(via, Via::Unbound) {
+            let mut all = lock(&self.early_senders);
+            all.retain(|early| early.inode != inode);
+            all.push(EarlySender {
+                holder,
+                inode,
+                asked,
+                dead_end: None,
+            });
+        }
+        Ok(Verdict::Done)
+    }
+
+    /// Returns a copy of the socket, or `None` if the processes have closed it.
+    fn find_sender(&self, early: &mut EarlySender) -> io::Result<Option<UdpSocket>> {
+        if job::socket_at(early.holder)? != Some(early.inode) {
+            let mut all = self.job.sockets()?.into_iter();
+            let Some((_, holder)) = all.find(|(inode, _)| *inode == early.inode) else {
+                return Ok(None);
+            };
+            early.holder = holder;
+        }
+        let (socket, inode) = job::copy(early.holder)?;
+        Ok((inode == early.inode).then(|| socket.into()))
+    }
+
+    /// Connects a socket to the receiver that its port has now. Returns whether it has yet to get one.
+    fn reconnect(&self, early: &mut EarlySender) -> io::Result<bool> {
+        let asked = early.asked;
+        let target = sockets::at_home(asked).ok_or(Errno::EINVAL)?;
+        let port = match &early.dead_end {
+            Some(socket) => socket.local_addr()?.port(),
+            None => asked.port(),
+        };
+        let is_unchanged = |sender: &UdpSocket| {
+            let peer = sender.peer_addr().ok().and_then(sockets::loopback);
+            peer == Some(SocketAddr::new(target.ip(), port))
+        };
+        let Some(sender) = self.find_sender(early)?.filter(is_unchanged) else {
+            return Ok(false);
+        };
+        let via = self.via(early.holder.0, (&sender, early.inode), asked)?;
+        if !is_unchanged(&sender) {
+            return Ok(false);
+        }
+        match via.address(asked) {
+            Some(to) => {
+                sender.connect(to)?;
+                early.dead_end = None;
+            }
+            None if early.dead_end.is_some() => {}
+            None => {
+                let dead_end = UdpSocket::bind((target.ip(), 0))?;
+                let own = dead_end.local_addr()?;
+                dead_end.connect(own)?;
+                sender.connect((asked.ip(), own.port()))?;
+                early.dead_end = Some(dead_end);
+            }
+        }
+        Ok(matches!(via, Via::Unbound | Via::Nowhere))
+    }
+
+    /// Leads the sockets that were connected before their port was bound to a receiver at home, and away from a stranger.
+    pub(super) fn check_early_senders(&self) {
+        let mut all = std::mem::take(&mut *lock(&self.early_senders));
+        all.retain_mut(|early| {
+            let result = self.reconnect(early);
+            let is_waiting = !matches!(result, Ok(false));
+            // Its task may have exited meanwhile.
+            if job::socket_at(early.holder).is_ok_and(|inode| inode == Some(early.inode)) {
+                self.report("datagrams may not reach the home node", result.map(drop));
+            }
+            is_waiting
+        });
+        lock(&self.early_senders).extend(all);
     }
 
     pub(super) fn send(&self, call: &Notification) -> io::Result<Verdict> {
@@ -304,7 +377,10 @@ impl Interceptor {
         let sender = UdpSocket::from(socket);
         let (messages, mut routes) = (messages(call)?, Vec::new());
         for message in &messages {
-            let route = |asked| self.route(call.tid, (&sender, inode), asked);
+            let route = |asked| {
+                let via = self.route(call.tid, (&sender, inode), asked);
+                via.map(|via| via.address(asked))
+            };
             routes.push(message.inet_address().map(route).transpose()?);
         }
         let mut all = messages.iter().zip(routes);

@@ -6,6 +6,7 @@ use crate::protocol::Address;
 use pmig_relay::spec::ChannelId;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::net::UdpSocket;
 
 #[derive(Debug)]
 pub(super) struct Known {
@@ -43,8 +44,10 @@ pub(super) struct Route {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Via {
-    /// The receiver is one of the processes or their client, or neither host has one.
+    /// The receiver is one of the processes or their client.
     ThisHost,
+    /// Neither host has the port, so this one can give the ICMP error.
+    Unbound,
     /// Only a stranger on this host has the port.
     Nowhere,
     /// The channel to the home node, and its socket on this host.
@@ -53,6 +56,27 @@ pub(super) enum Via {
         inode: u64,
         port: u16,
     },
+}
+
+/// A UDP socket that was connected to a loopback port which had no receiver.
+#[derive(Debug)]
+pub(super) struct EarlySender {
+    pub(super) holder: Holder,
+    pub(super) inode: u64,
+    pub(super) asked: SocketAddr,
+    /// Its peer while a stranger has the port. It is connected to itself, so datagrams bring `ECONNREFUSED`.
+    pub(super) dead_end: Option<UdpSocket>,
+}
+
+impl Via {
+    /// Returns the address that stands for `asked` on this host, or `None` if nobody is to get the datagrams.
+    pub(super) fn address(self, asked: SocketAddr) -> Option<SocketAddr> {
+        match self {
+            Self::ThisHost | Self::Unbound => Some(asked),
+            Self::Nowhere => None,
+            Self::Relay { port, .. } => Some(SocketAddr::new(asked.ip(), port)),
+        }
+    }
 }
 
 impl Route {

@@ -22,6 +22,7 @@ use crate::client::callers::Caller;
 use crate::client::callers::Subject;
 use crate::client::intercept::job::Holder;
 use crate::client::intercept::job::Job;
+use crate::client::intercept::known::EarlySender;
 use crate::client::intercept::known::Listeners;
 use crate::client::intercept::known::Route;
 use crate::client::intercept::landlock::Sandboxed;
@@ -65,6 +66,7 @@ pub(super) struct Interceptor {
     overlays: Overlays,
     listeners: Mutex<Listeners>,
     routes: Mutex<Vec<Route>>,
+    early_senders: Mutex<Vec<EarlySender>>,
     /// Where an abstract datagram socket of the processes was last found, which saves a search.
     last_receiver: Mutex<Option<Holder>>,
     sandboxed: Mutex<Sandboxed>,
@@ -98,6 +100,7 @@ impl Interceptor {
             overlays: Overlays::new(),
             listeners: Mutex::default(),
             routes: Mutex::default(),
+            early_senders: Mutex::default(),
             last_receiver: Mutex::default(),
             sandboxed: Mutex::default(),
             connections: AtomicU32::new(0),
@@ -123,6 +126,7 @@ impl Interceptor {
                 own.check_listeners(),
             );
             own.report("a relayed UDP socket may stay open", own.check_routes());
+            own.check_early_senders();
             thread::sleep(CHECK_INTERVAL);
         });
     }
