@@ -2,7 +2,8 @@
 //! Keeps the home node's processes from overwriting a program that a client runs, which would then run mixed code.
 //!
 //! Only a local process makes the kernel give `ETXTBSY`. So fanotify holds up each open of the program, and fails it with
-//! `EPERM` if the inode has a writer: an open has its write access before that event (`do_dentry_open()`, fs/open.c).
+//! `EPERM` if it would write. Where its flags cannot be seen, it fails if the inode has a writer: an open has its write access
+//! before that event (`do_dentry_open()`, fs/open.c).
 //! Like the kernel's protection, this leaves out libraries, scripts and network file systems.
 
 use crate::credentials;
@@ -10,16 +11,20 @@ use crate::paths;
 use crate::paths::Inode;
 use nix::errno::Errno;
 use nix::sys::statfs;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::file;
 use pmig_sys::open_gate::OpenGate;
+use pmig_sys::procfs;
 use pmig_sys::sync::lock;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::thread;
+use std::time::Duration;
 
 /// The offset of `e_entry` in an ELF header. A library has none.
 const ENTRY_AT: usize = 24;
@@ -27,6 +32,8 @@ const ENTRY_AT: usize = 24;
 const OTHER_LOCAL: [i64; 3] = [0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e];
 /// A UID has only 128 fanotify groups, so each server charges its own to this plus its PID.
 const FIRST_ACCOUNT: u32 = 0xf000_0000;
+/// How long a task may take to fall asleep in its open.
+const SLEEP_LIMIT: Duration = Duration::from_secs(1);
 
 struct Programs {
     gate: Option<Arc<OpenGate>>,
@@ -60,6 +67,31 @@ fn is_local_program(file: &File) -> io::Result<bool> {
     Ok(header.starts_with(b"\x7fELF") && header[ENTRY_AT..] != [0; 4])
 }
 
+/// Returns the flags of the open in which a task waits, if they are in its registers.
+fn open_flags(tid: u32) -> Option<i32> {
+    let read = || procfs::read_to_string(procfs::path::of(tid, "syscall")).ok();
+    let (deadline, mut text) = (Deadline::after(SLEEP_LIMIT), read()?);
+    while text.starts_with("running") && deadline.pause(Duration::from_micros(50)) {
+        text = read()?;
+    }
+    let mut words = text.split_ascii_whitespace();
+    let flags = match words.next()?.parse().ok()? {
+        libc::SYS_open => words.nth(1)?,
+        libc::SYS_openat => words.nth(2)?,
+        libc::SYS_execve | libc::SYS_execveat => return Some(libc::O_RDONLY),
+        _ => return None,
+    };
+    let flags = u64::from_str_radix(flags.strip_prefix("0x")?, 16).ok()?;
+    Some(flags as i32)
+}
+
+fn only_reads(tid: u32, file: BorrowedFd<'_>) -> bool {
+    match open_flags(tid) {
+        Some(flags) => flags & (libc::O_ACCMODE | libc::O_TRUNC) == 0,
+        None => !matches!(file::has_conflicting_open(file, false), Ok(true)),
+    }
+}
+
 /// The calling thread must have root's rights, which the new one inherits.
 fn start_gate() -> io::Result<Arc<OpenGate>> {
     let mut account = credentials::Credentials::current()?;
@@ -68,7 +100,7 @@ fn start_gate() -> io::Result<Arc<OpenGate>> {
     let shared = gate.clone();
     thread::Builder::new().spawn(move || loop {
         // After an error the kernel has failed that open, or its task has been killed.
-        let _ = shared.decide(|file| !matches!(file::has_conflicting_open(file, false), Ok(true)));
+        let _ = shared.decide(only_reads);
     })?;
     Ok(gate)
 }

@@ -8,8 +8,10 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::io::Read;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::Child;
 use std::process::Command;
+use std::thread;
 
 /// Returns why a file at home cannot be opened for writing.
 fn write_error(rig: &Served, name: &str) -> Option<ErrorKind> {
@@ -58,6 +60,24 @@ fn a_running_program_cannot_be_overwritten_at_home() {
         view.python("print(fails(lambda: os.execv('/cat', ['cat'])))"),
         "ETXTBSY\n"
     );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_running_program_is_read_at_home_while_its_writers_are_denied() {
+    let view = Served::view_of("cp /usr/bin/cat cat");
+    let (mut job, path) = (start_echo(&view, "exec /cat"), view.home.join("cat"));
+    let errors = |is_writer: bool, flags: i32| {
+        let mut options = File::options();
+        options.read(true).write(is_writer).custom_flags(flags);
+        (0..300).filter(|_| options.open(&path).is_err()).count()
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(errors(true, 0), 300));
+        assert_eq!(errors(false, 0), 0);
+    });
+    assert_eq!(errors(false, libc::O_TRUNC), 300);
+    assert!(job.wait().expect("a status").success());
 }
 
 #[test]
