@@ -19,6 +19,7 @@ from home_harness import (
     Evaluator,
     Moved,
     ask,
+    is_refused,
     main,
     run,
     until,
@@ -68,6 +69,25 @@ print(*(socket.socket().connect_ex(('127.0.0.1', port)) for port in {ports}), en
 print(socket.socket(socket.AF_UNIX).connect_ex(bytes(1) + b'sandbox'), libc.kill({other}, 0), end='')"""
         for handled, expected in ((["1", "0", "0"], b"0 0 0 0"), (["0", "2", "3"], b"0 13 1 -1")):
             job(f"subprocess.check_output({['python3', '-c', program, *handled]})", expected)
+
+
+def confined_at_home():
+    """A ring that has connected is a risk, and a domain from before the move holds for connections to the home node."""
+    job = Evaluator(SOURCES)
+    job("import ctypes; libc = ctypes.CDLL(None)")
+    job("ring = libc.syscall(425, 1, ctypes.create_string_buffer(120))")
+    # The opcode of the first SQE becomes IORING_OP_CONNECT. Python's mmap has a descriptor of its own.
+    job("entries = mmap.mmap(ring, 64, offset=0x10000000); entries[0] = 16; os.close(ring)")
+    is_refused(job.pid, "io-uring-network")
+    job("entries.close()")
+    with serve(socket.AF_INET, ("127.0.0.1", 0)) as first, serve(socket.AF_INET, ("127.0.0.1", 0)) as second:
+        ports = [server.getsockname()[1] for server in (first, second)]
+        job("ruleset = libc.syscall(444, struct.pack('3Q', 0, 2, 0), 24, 0)")
+        job(f"libc.syscall(445, ruleset, 2, struct.pack('2Q', 2, {ports[0]}), 0)", 0)
+        job("libc.prctl(38, 1, 0, 0, 0), libc.syscall(446, ruleset, 0), libc.close(ruleset)", (0, 0, 0))
+        job.move(1, *TIES)
+        job(f"[socket.socket().connect_ex(('127.0.0.1', port)) for port in {ports}]", [0, 13])
+    job.end()
 
 
 def day(by_user=0):
@@ -130,6 +150,8 @@ def day(by_user=0):
     job("os.stat('.').st_dev, 'Seccomp:\\t0' in open('/proc/self/status').read()", (SOURCES.stat().st_dev, True))
     reach()
     job.end()
+    if not by_user:
+        confined_at_home()
     os.unlink(ONLY_AT_HOME)
 
 

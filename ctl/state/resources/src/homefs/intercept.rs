@@ -163,10 +163,34 @@ pub(super) fn risks(tree: &Tree) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pmig_image::homefs::HomefsImage;
+    use pmig_image::homefs::View;
+    use pmig_proto::MigrationId;
+    use pmig_relay::files::FileUser;
     use pmig_wire::io_uring::Ring;
     use pmig_wire::io_uring::RingData;
     use pmig_wire::io_uring::REGION_QUEUES;
+    use pmig_wire::landlock::LandlockDomain;
     use zerocopy::FromZeros;
+
+    #[test]
+    fn only_a_sandboxed_visitor_needs_the_module() {
+        let codes = |tree: &Tree| {
+            let mut report = Report::default();
+            check(tree, &mut report);
+            Vec::from_iter(report.0.iter().map(|finding| finding.code))
+        };
+        let mut tree = Tree::from(Image::empty(7));
+        tree.homefs.image =
+            HomefsImage::of_view(MigrationId::HIDDEN, FileUser::default(), View::default());
+        assert!(codes(&tree).is_empty());
+        tree.landlock.domains.push(LandlockDomain::new_zeroed());
+        if NetlinkKernel::connect().is_err() {
+            assert_eq!(codes(&tree), ["landlock-module"]);
+        }
+        tree.homefs.image = None;
+        assert!(codes(&tree).is_empty());
+    }
 
     #[test]
     fn only_submissions_that_may_name_a_peer_count() {
