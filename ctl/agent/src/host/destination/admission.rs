@@ -54,7 +54,7 @@ impl HostMachine {
                 .map_err(pmig_proto::system_error("the surroundings"))?,
             false => Vec::new(),
         };
-        // A visitor has had its ports at home all along.
+        // At home a visitor gets the firewall that it would have had if it had never left.
         if !self.is_home_of(&tree) {
             differences.extend(
                 workload::check_ports(survey, &tree)
