@@ -182,12 +182,14 @@ fn sandbox(cluster: &Cluster) -> Result<()> {
         "{told}"
     );
     node1.run_ok(&format!(
-        "pmigctl migrate --accept agent-confined --strategy post-copy {pid} node2"
+        "pmigctl migrate --accept agent-confined --accept inotify-leaves --strategy post-copy {pid} node2"
     ))?;
     node2.run_ok(&format!(
         "grep 'NoNewPrivs:.1' /proc/{pid}/status && grep /user-65534.slice/ /proc/{pid}/cgroup"
     ))?;
     node2.wait_until(30, "journalctl -q _UID=65534 | grep 'a line of his'")?;
-    node2.run_ok(&format!("pmigctl migrate --strategy pre-copy {pid} node1"))?;
+    node2.run_ok(&format!(
+        "pmigctl migrate --accept inotify-leaves --strategy pre-copy {pid} node1"
+    ))?;
     workload.finish(node1).map(drop)
 }

@@ -269,7 +269,7 @@ impl Manager {
     /// Makes `name` inactive if it has failed. Only such a unit is sure to be loaded.
     pub(super) fn reset_failed(self, name: &str) -> io::Result<()> {
         if word(&self.properties(Some(name), "ActiveState")?, "ActiveState") == "failed" {
-            self.call("ResetFailedUnit", &(unit_name::local(name),))?;
+            self.call("ResetFailedUnit", &(self.local(name),))?;
         }
         Ok(())
     }
