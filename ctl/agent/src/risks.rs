@@ -8,6 +8,7 @@ use pmig_core::obstacle;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Severity;
@@ -20,11 +21,19 @@ pub(crate) fn enforce(
     implied: &[&Obstacle],
 ) {
     for report in all.iter_mut().filter(|report| !report.refuses()) {
-        let Some(risk) = obstacle::find(&report.code).filter(|kind| kind.is_risk()) else {
+        // A report does not tell a note from a risk.
+        let known = obstacle::find(&report.code);
+        let risk = known.unwrap_or(&destination::NOTED_BY_PEER);
+        let is_accepted = accepted.is_some_and(|codes| codes.iter().any(|code| code == risk.code));
+        if !risk.is_risk() || implied.contains(&risk) || is_accepted {
             continue;
-        };
-        if implied.contains(&risk) || accepted.is_some_and(|codes| codes.contains(&report.code)) {
-            continue;
+        }
+        if known.is_none() {
+            let member = report.member.take();
+            *report = ObstacleReport {
+                member,
+                ..Found::from(&*report).report()
+            };
         }
         report.severity = Severity::Refusal;
         if accepted.is_some() {
@@ -92,7 +101,6 @@ fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {
 mod tests {
     use super::*;
     use crate::api::migrate::MigrateRequest;
-    use pmig_host::found::Found;
     use pmig_proto::Target;
 
     const OF_PEERS: [&str; 2] = ["listener-leaves", "address-changes"];
@@ -190,5 +198,18 @@ mod tests {
         let severs = |plan: &mut Plan| plan.request.home = HomeMode::Sever;
         assert!(!judged(&[&source::DIRECTORY_STAYS], severs).refuses());
         assert!(judged(&[&source::OVERLAY_MOVES], severs).refuses());
+    }
+
+    #[test]
+    fn a_code_that_only_the_peer_knows_is_a_risk() {
+        let code = "noted-by-destination";
+        for (accepted, refuses) in [(Vec::new(), true), (vec![code.to_owned()], false)] {
+            let mut all = [ObstacleReport {
+                code: "from-the-future".into(),
+                ..Found::new(&source::TIE_PIPE, "x").report()
+            }];
+            enforce(&mut all, Some(&accepted), &[]);
+            assert_eq!((all[0].refuses(), all[0].code == code), (refuses, refuses));
+        }
     }
 }

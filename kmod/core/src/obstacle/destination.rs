@@ -389,7 +389,7 @@ obstacles! {
     REFUSED_BY_PEER, Refusal, Destination, "O14", "refused-by-destination",
         "the destination refuses for a reason that this pmigctl does not know: {object}",
         "install the same version of pmig on both hosts";
-    NOTED_BY_PEER, Note, Destination, "O14", "noted-by-destination",
-        "the destination reports a note that this pmigctl does not know: {object}",
+    NOTED_BY_PEER, Risk, Destination, "O14", "noted-by-destination",
+        "the destination reports what may be a risk, with a code unknown here: {object}",
         "install the same version of pmig on both hosts";
 }
