@@ -19,10 +19,11 @@ use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
-/// From here on, a UDP socket without a peer is taken for no local server.
+/// Servers use the ports below it even if `ip_local_port_range` has been widened.
 const FIRST_EPHEMERAL_PORT: u16 = 32768;
 /// `__SO_ACCEPTCON`, as `/proc/net/unix` prints it.
 const UNIX_LISTENING: &str = "00010000";
@@ -31,12 +32,26 @@ const UNIX_LISTENING: &str = "00010000";
 enum Socket {
     TcpListener(SocketAddr),
     UdpServer(SocketAddr),
+    /// A UDP socket without a peer whose address the kernel may have chosen.
+    UdpEphemeral(SocketAddr),
     UnixListener(PathBuf),
     /// A TCP connection to this port of the loopback interface.
     Connection(u16),
 }
 
 impl Socket {
+    /// Classifies a UDP socket without a peer. The kernel binds a client to the wildcard address and an `ephemeral` port.
+    fn udp(address: SocketAddr, ephemeral: &RangeInclusive<u16>) -> Self {
+        let port = address.port();
+        match address.ip().to_canonical().is_unspecified()
+            && port >= FIRST_EPHEMERAL_PORT
+            && ephemeral.contains(&port)
+        {
+            true => Self::UdpEphemeral(address),
+            false => Self::UdpServer(address),
+        }
+    }
+
     /// Returns where local clients reach it.
     fn endpoint(&self) -> Option<Endpoint> {
         let local_port = |address: &SocketAddr| {
@@ -45,11 +60,9 @@ impl Socket {
         };
         match self {
             Self::TcpListener(address) => local_port(address).map(Endpoint::Tcp),
-            Self::UdpServer(address) => local_port(address)
-                .filter(|port| *port < FIRST_EPHEMERAL_PORT)
-                .map(Endpoint::Udp),
+            Self::UdpServer(address) => local_port(address).map(Endpoint::Udp),
             Self::UnixListener(path) => Some(Endpoint::Unix(path.clone())),
-            Self::Connection(_) => None,
+            Self::UdpEphemeral(_) | Self::Connection(_) => None,
         }
     }
 }
@@ -66,6 +79,14 @@ fn tables<T: FromReadSI>(names: [&str; 2]) -> io::Result<Vec<T>> {
         }
     }
     Ok(tables)
+}
+
+fn ephemeral_ports() -> io::Result<RangeInclusive<u16>> {
+    let text = pmig_sys::procfs::read_to_string(path::sysctl("net/ipv4/ip_local_port_range"))?;
+    match Vec::from_iter(text.split_ascii_whitespace().map(str::parse))[..] {
+        [Ok(first), Ok(last)] => Ok(first..=last),
+        _ => Err(io::Error::other(format!("ip_local_port_range is {text:?}"))),
+    }
 }
 
 fn socket_inodes(pid: u32) -> io::Result<Vec<u64>> {
@@ -104,12 +125,15 @@ impl Sockets {
                 Some((entry.inode, socket))
             }));
         }
+        let ephemeral = ephemeral_ports()?;
         for table in tables::<UdpNetEntries>(["udp", "udp6"])? {
             let servers = table
                 .0
                 .into_iter()
                 .filter(|entry| entry.remote_address.port() == 0);
-            all.extend(servers.map(|entry| (entry.inode, Socket::UdpServer(entry.local_address))));
+            all.extend(
+                servers.map(|entry| (entry.inode, Socket::udp(entry.local_address, &ephemeral))),
+            );
         }
         for line in pmig_sys::procfs::read_to_string(path::net("unix"))?.lines() {
             let fields = Vec::from_iter(line.split_ascii_whitespace());
@@ -152,7 +176,7 @@ impl Sockets {
         for socket in self.0.values() {
             let (protocol, address) = match socket {
                 Socket::TcpListener(address) => ("tcp", address),
-                Socket::UdpServer(address) => ("udp", address),
+                Socket::UdpServer(address) | Socket::UdpEphemeral(address) => ("udp", address),
                 _ => continue,
             };
             let (ip, port) = (address.ip().to_canonical(), address.port());
@@ -173,5 +197,25 @@ impl Sockets {
             Socket::Connection(port) => Some(*port),
             _ => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_udp_socket_is_a_server_unless_the_kernel_may_have_bound_it() {
+        for (address, is_server) in [
+            ("127.0.0.1:40000", true),
+            ("[::1]:40000", true),
+            ("0.0.0.0:61000", true),
+            ("0.0.0.0:8125", true),
+            ("0.0.0.0:40000", false),
+            ("[::]:40000", false),
+        ] {
+            let socket = Socket::udp(address.parse().expect("an address"), &(1024..=60999));
+            assert_eq!(socket.endpoint().is_some(), is_server, "{address}");
+        }
     }
 }
