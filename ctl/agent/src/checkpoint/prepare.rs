@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::api::checkpoint::PEER;
 use crate::checkpoint::restore_order::Restore;
+use crate::checkpoint::saved::DeferredRisk;
 use crate::checkpoint::saved::Saved;
 use crate::host::common::allowed_tree;
 use crate::host::common::enter;
@@ -226,6 +227,7 @@ pub(super) fn prepare(
     allowance.mounts.clone_from(&restore.mounts);
     all.extend(reports(&found));
     let mut all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
+    all.extend(saved.summary.risks.iter().map(DeferredRisk::report));
     let mut implied = Vec::new();
     // A clone shares its directory with the original, and a requeued job with the other jobs of its batch.
     if request.clones || request.is_requeued {

@@ -136,6 +136,7 @@ pub(crate) fn checkpoint(
             folder,
             &request.settings,
             request.with_data,
+            &request.accepted,
         )
         .map_err(system_error("periodic checkpoints"))?;
     }
@@ -208,6 +209,7 @@ pub(crate) fn restore(
                 &folder,
                 &summary.settings,
                 summary.with_data,
+                &[&summary.accepted[..], &request.accepted[..]].concat(),
             )
         });
         report.notes.extend(

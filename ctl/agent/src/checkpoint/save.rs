@@ -12,6 +12,7 @@ use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Output;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::prepare;
+use crate::checkpoint::saved::DeferredRisk;
 use crate::checkpoint::saved::Saved;
 use crate::checkpoint::saved::Summary;
 use crate::clock::microseconds;
@@ -247,18 +248,25 @@ impl Save<'_> {
                 )?);
             }
         }
-        // The first checkpoint of a schedule has decided for the others.
+        // It may be the last of the job, so its risks are left to the restore.
         if !self.is_periodic {
-            // A job that goes on keeps its streams.
-            let implied = match self.request.settings.severs || !self.request.stops {
-                true => &[&source::INPUT_UNSAVED, &source::ORPHAN_STAYS][..],
-                false => &[],
-            };
-            risks::enforce(&mut all, Some(&self.request.accepted), implied);
+            risks::enforce(
+                &mut all,
+                Some(&self.request.accepted),
+                &self.implied_risks(),
+            );
         }
         match all.iter().any(ObstacleReport::refuses) {
             true => Err(refusal("saved", all)),
             false => Ok(all),
+        }
+    }
+
+    fn implied_risks(&self) -> Vec<&'static Obstacle> {
+        // A job that goes on keeps its streams.
+        match self.request.settings.severs || !self.request.stops {
+            true => vec![&source::INPUT_UNSAVED, &source::ORPHAN_STAYS],
+            false => Vec::new(),
         }
     }
 
@@ -286,6 +294,8 @@ impl Save<'_> {
             settings: self.request.settings.clone(),
             with_data: self.request.with_data,
             shared_files: shared().map_err(failure(FailureCode::SystemError))?,
+            accepted: self.request.accepted.clone(),
+            risks: Vec::new(),
         })
     }
 
@@ -325,7 +335,7 @@ impl Save<'_> {
             })?;
         }
         writer.hurry();
-        let attempts = Cell::new(0);
+        let (attempts, frozen_notes) = (Cell::new(0), Cell::new(Vec::new()));
         let freeze = Freeze {
             deadline: agent.options.freeze_deadline,
             listing_limit: retry::LISTING_LIMIT,
@@ -340,10 +350,12 @@ impl Save<'_> {
                     obstacles.extend(found.iter().flat_map(reports));
                 }
                 self.judge(records, obstacles, CaptureMode::Frozen)
-                    .map(drop)
+                    .map(|notes| frozen_notes.set(notes))
             },
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
+        let notes = [survey.obstacles.clone(), frozen_notes.take()].concat();
+        summary.risks = DeferredRisk::among(notes, &self.request.accepted, &self.implied_risks());
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
         source.note_skipped_files(&mut survey.obstacles);
         let notes = source.notes();

@@ -50,6 +50,9 @@ pub(super) struct Schedule {
     settings: Settings,
     #[serde(default)]
     with_data: bool,
+    /// The codes of the risks that the first checkpoint has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    accepted: Vec<String>,
     uid: Option<u32>,
     /// The time of the last checkpoint, in nanoseconds of `CLOCK_REALTIME`.
     saved_at_ns: i64,
@@ -139,6 +142,7 @@ pub(super) fn start(
     folder: &Folder,
     settings: &Settings,
     with_data: bool,
+    accepted: &[String],
 ) -> io::Result<()> {
     let (_lock, uid) = (
         lock(&agent.checkpoints.scheduling),
@@ -151,6 +155,7 @@ pub(super) fn start(
         directory: folder.path()?,
         settings: settings.clone(),
         with_data,
+        accepted: accepted.to_vec(),
         uid,
         saved_at_ns: realtime_ns(),
         error: None,
@@ -308,7 +313,7 @@ impl Schedule {
             forces: false,
             timeout_ms: None,
             with_data: self.with_data,
-            accepted: Vec::new(),
+            accepted: self.accepted.clone(),
         };
         let admitted = self
             .uid
