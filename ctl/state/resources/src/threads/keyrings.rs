@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Session, user and persistent keyrings stay on their host. Every login and service has them, so only their keys count.
 //!
-//! No system call tells which session keyring a process has. That of a service has its invocation ID, and any other process may
-//! have that of any login of its user.
+//! No system call tells which session keyring a process has. That of a service has its invocation ID, and that of an application
+//! container is named after its ID. A job may have that of any login of its user, and any process may have joined a named one.
 
 use pmig_core::obstacle::source::SESSION_KEYRING;
 use pmig_host::found::Found;
@@ -28,29 +28,77 @@ const INVOCATION_ID: &str = "invocation_id";
 /// How the names of Kerberos's keyrings begin. [`kerberos_risks`] knows who uses those.
 const KERBEROS: [&str; 2] = ["_krb", "_persistent."];
 
+/// The permission that every session keyring is created with, and that `add_key()` does not give (security/keys/process_keys.c).
+const KEY_USR_READ: u32 = 0x0002_0000;
+/// The name of a session keyring that was given none.
+const ANONYMOUS: &str = "_ses";
+
+/// Whose session keyrings count.
+#[derive(Clone, Copy)]
+enum Holder<'a> {
+    /// A service with this invocation ID, or else a job.
+    Process(Option<&'a str>),
+    /// An application container with this ID.
+    Container(&'a str),
+    /// A system container, which has services and logins of its own.
+    System,
+}
+
+impl Holder<'_> {
+    /// Returns whether it may have the keyring `name`.
+    fn may_have(self, name: &str) -> bool {
+        // runc has the prefix `_ses.`, and crun none.
+        let id = name.strip_prefix("_ses.").unwrap_or(name);
+        let is_of_container = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        match self {
+            Self::Container(own) => id == own,
+            _ => !(is_of_container || name.starts_with('.') || is_routine(name)),
+        }
+    }
+}
+
+fn is_routine(name: &str) -> bool {
+    name == INVOCATION_ID
+        || name.starts_with("_uid")
+        || KERBEROS.iter().any(|start| name.starts_with(start))
+}
+
+/// Returns the names of the keys that the processes may have. `pid` is the first.
+fn keys_of(tree: &Tree, pid: u32) -> io::Result<Vec<String>> {
+    let container = tree
+        .container
+        .as_ref()
+        .filter(|image| !image.engine.is_sandbox());
+    let invocation = match container {
+        Some(_) => None,
+        None => invocation_id(pid)?,
+    };
+    let mut uids = BTreeSet::from_iter(tree.processes.iter().map(|image| image.file_user().0));
+    // A program that drops its privileges keeps the keyring that systemd or the engine has made.
+    uids.extend(invocation.as_ref().map(|_| 0));
+    let holder = match container {
+        Some(image) if image.engine.is_system() => Holder::System,
+        Some(image) => {
+            uids.insert(image.engine.user().unwrap_or(0));
+            Holder::Container(&image.id)
+        }
+        None => Holder::Process(invocation.as_deref()),
+    };
+    let mut names = Vec::new();
+    for uid in uids {
+        names.extend(session_keys(uid, holder)?);
+    }
+    Ok(names)
+}
+
 /// Returns the risks for what the processes would miss.
 pub(super) fn risks(tree: &Tree) -> Vec<Found> {
     let mut found = kerberos_risks(tree);
-    // An engine gives its container a new keyring.
-    let Some(first) = tree.first().filter(|_| tree.container.is_none()) else {
+    let Some(first) = tree.first() else {
         return found;
     };
-    let names = invocation_id(first.host_pid()).and_then(|invocation| {
-        let mut uids = BTreeSet::from_iter(tree.processes.iter().map(|image| image.file_user().0));
-        // A daemon that drops its privileges itself keeps the keyring that systemd has made for root.
-        uids.extend(invocation.as_ref().map(|_| 0));
-        let of_user = |uid| session_keys(uid, invocation.as_deref());
-        uids.into_iter()
-            .map(of_user)
-            .collect::<io::Result<Vec<_>>>()
-    });
-    let objects = match names {
-        Ok(names) => Vec::from_iter(
-            names
-                .concat()
-                .iter()
-                .map(|name| format!("the key {name:?}")),
-        ),
+    let objects = match keys_of(tree, first.host_pid()) {
+        Ok(names) => Vec::from_iter(names.iter().map(|name| format!("the key {name:?}"))),
         Err(error) => vec![format!("keys that cannot be listed ({error})")],
     };
     found.extend(
@@ -97,9 +145,8 @@ fn keys_in(ring: i32) -> io::Result<Vec<(i32, String)>> {
     Ok(keys)
 }
 
-/// Returns the names of the keys in the session keyrings of `uid`, and in his user keyring if they link that. It is the keyring of
-/// the service with this `invocation`, or else those of his logins.
-fn session_keys(uid: u32, invocation: Option<&str>) -> io::Result<Vec<String>> {
+/// Returns the names of the keys in those session keyrings of `uid` that `holder` may have, and in his user keyring if they link that.
+fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
     let _user = credentials::assume(Some(&FileCredentials {
         uid,
         privileges: Privileges::None,
@@ -112,12 +159,18 @@ fn session_keys(uid: u32, invocation: Option<&str>) -> io::Result<Vec<String>> {
     let mut names = BTreeSet::new();
     for line in table.iter().flat_map(|table| table.lines()) {
         let fields = Vec::from_iter(line.split_ascii_whitespace());
-        let ring = match fields[..] {
-            [serial, _, _, _, _, user, _, "keyring", "_ses:", _] if user == owner => {
-                i32::from_str_radix(serial, 16).map_err(io::Error::other)?
-            }
-            _ => continue,
+        let [serial, _, _, _, permissions, user, _, "keyring", name, ..] = fields[..] else {
+            continue;
         };
+        let name = name.strip_suffix(':').unwrap_or(name);
+        let permissions = u32::from_str_radix(permissions, 16).map_err(io::Error::other)?;
+        if user != owner
+            || (permissions & KEY_USR_READ == 0 && name != ANONYMOUS)
+            || !holder.may_have(name)
+        {
+            continue;
+        }
+        let ring = i32::from_str_radix(serial, 16).map_err(io::Error::other)?;
         let mut keys = keys_in(ring)?;
         let marker = keys.iter().find(|(_, name)| name == INVOCATION_ID);
         let id = marker
@@ -125,7 +178,9 @@ fn session_keys(uid: u32, invocation: Option<&str>) -> io::Result<Vec<String>> {
             .transpose()?;
         let id =
             id.map(|id| String::from_iter(id.iter().flatten().map(|byte| format!("{byte:02x}"))));
-        if id.as_deref() != invocation {
+        if name == ANONYMOUS
+            && matches!(holder, Holder::Process(invocation) if id.as_deref() != invocation)
+        {
             continue;
         }
         if let Some((user_ring, _)) = keys.iter().find(|(_, name)| *name == format!("_uid.{uid}")) {
@@ -133,11 +188,6 @@ fn session_keys(uid: u32, invocation: Option<&str>) -> io::Result<Vec<String>> {
         }
         names.extend(keys.into_iter().map(|(_, name)| name));
     }
-    let is_routine = |name: &String| {
-        name == INVOCATION_ID
-            || name.starts_with("_uid.")
-            || KERBEROS.iter().any(|start| name.starts_with(start))
-    };
     Ok(names.into_iter().filter(|name| !is_routine(name)).collect())
 }
 
@@ -224,18 +274,23 @@ mod tests {
     #[test]
     #[ignore = "needs root"]
     fn only_keys_that_a_program_has_added_to_its_session_count() -> io::Result<()> {
-        // It joins a new session keyring, links the user keyring, and adds a key for each argument.
-        const SESSION: &str = "import ctypes, sys
+        // It joins a new session keyring of the name $RING, links the user keyring, and adds a key for each argument.
+        const SESSION: &str = "import ctypes, os, sys
 call, long = ctypes.CDLL(None).syscall, ctypes.c_long
-assert call(250, 1, None) > 0 and call(250, 8, long(-4), long(-3)) == 0
+assert call(250, 1, os.environb[b'RING'] or None) > 0 and call(250, 8, long(-4), long(-3)) == 0
 for name in sys.argv[1:]:
     assert call(250, 5, call(248, b'user', name.encode(), b'\\xab', long(1), long(-3)), 0x3f030000) == 0
 print(flush=True)
 sys.stdin.read()";
         let uid = 3_000_000 + std::process::id();
-        let start = |keys: &[&str]| {
+        let start = |ring: &str, keys: &[&str]| {
             let mut command = Command::new("/usr/bin/python3");
-            command.args(["-c", SESSION]).args(keys).uid(uid).gid(uid);
+            command
+                .args(["-c", SESSION])
+                .args(keys)
+                .env("RING", ring)
+                .uid(uid)
+                .gid(uid);
             let mut job = command
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
@@ -244,12 +299,21 @@ sys.stdin.read()";
             assert_eq!(output.read_line(&mut String::new())?, 1);
             io::Result::Ok(job)
         };
-        let mut jobs = vec![start(&[])?, start(&[INVOCATION_ID, "of-service"])?];
-        assert_eq!(session_keys(uid, None)?, [""; 0]);
-        assert_eq!(session_keys(uid, Some("ab"))?, ["of-service"]);
-        assert_eq!(session_keys(uid, Some("cd"))?, [""; 0]);
-        jobs.push(start(&["of-login"])?);
-        assert_eq!(session_keys(uid, None)?, ["of-login"]);
+        let mut jobs = vec![start("", &[])?, start("", &[INVOCATION_ID, "of-service"])?];
+        let (job, id) = (Holder::Process(None), "c".repeat(64));
+        assert_eq!(session_keys(uid, job)?, [""; 0]);
+        assert_eq!(
+            session_keys(uid, Holder::Process(Some("ab")))?,
+            ["of-service"]
+        );
+        assert_eq!(session_keys(uid, Holder::Process(Some("cd")))?, [""; 0]);
+        assert_eq!(session_keys(uid, Holder::System)?, ["of-service"]);
+        jobs.push(start("", &["of-login"])?);
+        jobs.push(start(&id, &["of-container"])?);
+        assert_eq!(session_keys(uid, job)?, ["of-login"]);
+        jobs.push(start("a name", &["of-named"])?);
+        assert_eq!(session_keys(uid, job)?, ["of-login", "of-named"]);
+        assert_eq!(session_keys(uid, Holder::Container(&id))?, ["of-container"]);
         jobs.iter_mut().try_for_each(|job| job.wait().map(drop))
     }
 }
