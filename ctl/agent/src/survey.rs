@@ -28,7 +28,7 @@ pub(crate) struct Survey {
     pub(crate) is_odd: bool,
     /// The requesting user on the source; empty for root.
     pub(crate) user: String,
-    /// What the firewall does with the ports of a job, as JSON; empty if it has none. A workload has that in its records.
+    /// The surroundings of a job or of a container that its user moves, as JSON, or empty. A workload has them in its records.
     pub(crate) ports: Vec<u8>,
 }
 

@@ -33,6 +33,7 @@ use crate::surroundings::sockets::Sockets;
 use crate::surroundings::texts::Texts;
 use nix::unistd::gethostname;
 use pmig_core::obstacle::surroundings::FIREWALL_DIFFERS;
+use pmig_core::obstacle::surroundings::SCHEDULED_JOB;
 use pmig_host::found::Found;
 use pmig_host::logs::Log;
 use pmig_host::surroundings::Account;
@@ -232,27 +233,56 @@ pub fn describe_job(pids: &[u32], published: &[SocketAddr]) -> io::Result<Option
     })
 }
 
-/// Returns a risk for each port of a job that this host's firewall treats differently. Only root is told of the rules.
+/// Describes the container `name`, which its own user moves, as a move by root does. It is no workload, and has no data.
+pub fn describe_rootless(
+    name: String,
+    pids: &[u32],
+    published: &[SocketAddr],
+    inhabitants: &Inhabitants,
+) -> io::Result<Surroundings> {
+    let mut workload = Workload {
+        name,
+        ..Workload::default()
+    };
+    let references = References::of_container(std::iter::empty());
+    describe(&mut workload, references, pids, published, inhabitants)?;
+    Ok(*workload.surroundings.unwrap_or_default())
+}
+
+/// Returns the risks for a job, or for the rootless container `name`. Only root is told of this host's rules, servers and jobs.
 pub fn compare_job(
-    source: &Surroundings,
+    (name, source): (String, &Surroundings),
     moving: &[IpAddr],
     is_root: bool,
+    inhabitants: &Inhabitants,
 ) -> io::Result<Vec<Found>> {
-    on_host(|_| {
-        let (firewall, mut found) = (Firewall::load()?, Vec::new());
-        for port in &source.ports {
-            if let Some(rules) = firewall.difference(port, &source.addresses, moving) {
-                let rules = if is_root { &rules } else { "root can see how" };
-                let object = format!(
-                    "{} {} ({rules})",
-                    port.protocol.to_uppercase(),
-                    port.address
-                );
-                found.push(Found::new(&FIREWALL_DIFFERS, object));
-            }
+    let workload = Workload {
+        name,
+        ..Workload::default()
+    };
+    let comparison = Comparison {
+        workload: &workload,
+        source,
+        former: None,
+    };
+    let found = on_host(|host| {
+        let mut found = Vec::new();
+        if !source.ports.is_empty() || !source.outgoing.is_empty() {
+            found.extend(comparison.firewall(&Firewall::load()?, moving));
         }
+        found.extend(peers::compare(host, comparison, inhabitants)?);
+        // Without data, the jobs of this host use nothing of it.
+        found.extend(jobs::compare(host, comparison, &[])?);
         Ok(found)
-    })
+    })?;
+    let conceal = |found: Found| match found.object.split_once(" (") {
+        _ if is_root => found,
+        Some((subject, _)) if found.obstacle != &SCHEDULED_JOB => {
+            Found::new(found.obstacle, format!("{subject} (root can see how)"))
+        }
+        _ => Found::new(found.obstacle, "see `crontab -l`, or ask root which"),
+    };
+    Ok(found.into_iter().map(conceal).collect())
 }
 
 fn home(workload: &Workload, inhabitants: &Inhabitants) -> io::Result<String> {

@@ -583,3 +583,35 @@ fn a_mail_server_leaves_its_maildrop_or_is_refused() -> io::Result<()> {
     assert!(matches!(&found[..], [text] if text.contains("sendmail")));
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_container_that_its_user_moves_has_its_peers_and_jobs_compared() -> io::Result<()> {
+    let source = Surroundings {
+        peers: vec![Peer {
+            endpoint: Endpoint::Udp(1),
+            server: server("secret.service", None),
+            usage: Usage::Likely,
+        }],
+        jobs: vec![pmig_host::surroundings::Dependent {
+            unit: "cron.service".into(),
+            description: "secret (it names web)".into(),
+            is_wider_backup: false,
+        }],
+        ..Surroundings::default()
+    };
+    for is_root in [true, false] {
+        let found = compare_job(
+            ("web".into(), &source),
+            &[],
+            is_root,
+            &Inhabitants::default(),
+        )?;
+        let codes = Vec::from_iter(found.iter().map(|risk| risk.obstacle.code));
+        assert_eq!(codes, ["local-peer", "scheduled-job"]);
+        assert!(found
+            .iter()
+            .all(|risk| risk.message.contains("secret") == is_root));
+    }
+    Ok(())
+}

@@ -57,8 +57,8 @@ impl HostMachine {
         // At home a visitor gets the firewall that it would have had if it had never left.
         if !self.is_home_of(&tree) {
             differences.extend(
-                workload::check_ports(survey, &tree)
-                    .map_err(pmig_proto::system_error("the firewall"))?,
+                workload::check_job(self, survey, &tree)
+                    .map_err(pmig_proto::system_error("the surroundings"))?,
             );
         }
         Ok([reports(&differences), self.check_restore(tree, survey)?].concat())

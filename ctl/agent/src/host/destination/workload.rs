@@ -33,14 +33,28 @@ pub(super) fn check_surroundings(machine: &HostMachine, tree: &Tree) -> io::Resu
     surroundings::compare(&workload, &moving_addresses(tree), &machine.inhabitants()?)
 }
 
-/// Returns the risks for the ports of a job.
-pub(super) fn check_ports(survey: &Survey, tree: &Tree) -> io::Result<Vec<Found>> {
+/// Returns the risks for the ports of a job, and for the surroundings of a container that its user moves.
+pub(super) fn check_job(
+    machine: &HostMachine,
+    survey: &Survey,
+    tree: &Tree,
+) -> io::Result<Vec<Found>> {
     if survey.ports.is_empty() {
         return Ok(Vec::new());
     }
-    let mut source = serde_json::from_slice(&survey.ports)?;
+    let mut source: Surroundings = serde_json::from_slice(&survey.ports)?;
     drop_client_ports(&mut source, tree);
-    surroundings::compare_job(&source, &moving_addresses(tree), survey.user.is_empty())
+    let name = tree.container.as_ref().map(lifecycle::data::workload_name);
+    let inhabitants = match source.peers.is_empty() {
+        true => Default::default(),
+        false => machine.inhabitants()?,
+    };
+    surroundings::compare_job(
+        (name.unwrap_or_default(), &source),
+        &moving_addresses(tree),
+        survey.user.is_empty(),
+        &inhabitants,
+    )
 }
 
 /// Drops the UDP ports that the kernel has chosen: no client knows them. Only the module can tell those.

@@ -40,7 +40,9 @@ use pmig_resources::siblings;
 use pmig_resources::ties;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::container::image::Container;
+use pmig_runtime::container::image::EngineKind;
 use pmig_runtime::docker::shared_volumes;
+use pmig_runtime::lifecycle::data::workload_name;
 use pmig_runtime::lifecycle::supervisor;
 use pmig_runtime::lifecycle::unit;
 use pmig_runtime::runtime::Supervised;
@@ -250,7 +252,19 @@ impl HostMachine {
                 .as_ref()
                 .map_or(&[][..], |container| &container.image.ports);
             let has_ports = !tree.inet_sockets.is_empty() || !published.is_empty();
-            if is_job && has_ports && geteuid().is_root() {
+            let rootless = container
+                .as_ref()
+                .map(|own| &own.image)
+                .filter(|image| matches!(image.engine, EngineKind::Rootless(_)));
+            if let Some(image) = rootless.filter(|_| is_job && geteuid().is_root()) {
+                let describe = || {
+                    let (name, others) = (workload_name(image), self.inhabitants()?);
+                    let described =
+                        surroundings::describe_rootless(name, pids, published, &others)?;
+                    std::io::Result::Ok(serde_json::to_vec(&described)?)
+                };
+                ports = describe().map_err(pmig_proto::system_error("its surroundings"))?;
+            } else if is_job && has_ports && geteuid().is_root() {
                 ports = ports_of_job(pids, published)
                     .map_err(pmig_proto::system_error("the firewall"))?;
             }
