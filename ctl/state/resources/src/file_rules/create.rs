@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Creates the logs and runtime files that the destination lacks.
 
+use crate::file_rules::runtime_files::parse_pid_file;
 use crate::file_rules::runtime_files::read_pid_file;
 use pmig_host::error::VesselError;
 use pmig_host::paths::ancestor_directories;
@@ -56,6 +57,12 @@ pub fn runtime_files(
 ) -> Result<(), VesselError> {
     for file in file_rules::runtime_files(tree) {
         let process = match file.kind {
+            RuntimeKind::Offered if file.path.ends_with(b".pid") => {
+                let what = format!("update {}", path_of(&file.path).display());
+                update_open_pid_file(tree, &file.path, &host_pid)
+                    .map_err(VesselError::agent(what))?;
+                continue;
+            }
             RuntimeKind::Offered => continue,
             RuntimeKind::PidFile(pid, _) => tree.place_of(pid).and_then(|index| {
                 let program = tree.file(tree.processes.get(index)?.process.executable.get());
@@ -71,6 +78,43 @@ pub fn runtime_files(
         )))?;
     }
     Ok(())
+}
+
+/// Puts this host's PID into a PID file that a process has open for writing, as cron does to hold a lock.
+fn update_open_pid_file(
+    tree: &Tree,
+    path: &[u8],
+    host_pid: impl Fn(usize) -> Option<u32>,
+) -> io::Result<()> {
+    let uses = tree.uses();
+    let open = tree
+        .files
+        .iter()
+        .filter(|of| of.path == path && of.is_writable());
+    let mut holders = open.flat_map(|of| uses.descriptors(of.id()));
+    let holder = holders.find(|holder| holder.tid == 0);
+    let Some((pid, fd)) =
+        holder.and_then(|holder| Some((host_pid(holder.place)?, holder.descriptor.fd.get())))
+    else {
+        return Ok(());
+    };
+    let pids = Vec::from_iter((0..tree.processes.len()).map(host_pid));
+    setns::outside(|| {
+        // The copy may not have its name yet.
+        let link = procfs::path::fd(pid, fd);
+        let Some((old, rest)) = parse_pid_file(File::open(&link)?)? else {
+            return Ok(());
+        };
+        let mut processes = tree.processes.iter();
+        let index = processes.position(|image| [image.host_pid(), image.pid()].contains(&old));
+        match index
+            .and_then(|index| pids[index])
+            .filter(|new| *new != old)
+        {
+            Some(new) => fs::write(&link, format!("{new}{rest}")),
+            None => Ok(()),
+        }
+    })
 }
 
 fn runtime_file(file: &RuntimeFile, process: Option<(u32, Option<&Path>)>) -> io::Result<()> {

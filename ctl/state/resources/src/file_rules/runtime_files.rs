@@ -299,11 +299,13 @@ pub(super) fn read_pid_file(path: &Path) -> io::Result<Option<(u32, String)>> {
     let Some(file) = hold(name).unless_gone()? else {
         return Ok(None);
     };
+    parse_pid_file(file.read()?)
+}
+
+/// Like [`read_pid_file`], for an open file.
+pub(super) fn parse_pid_file(file: impl Read) -> io::Result<Option<(u32, String)>> {
     let mut bytes = Vec::new();
-    let length = file
-        .read()?
-        .take(MAX_PID_FILE_BYTES)
-        .read_to_end(&mut bytes)?;
+    let length = file.take(MAX_PID_FILE_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8(bytes)
         .ok()
         .filter(|_| (length as u64) < MAX_PID_FILE_BYTES);

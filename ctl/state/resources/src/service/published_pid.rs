@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Refuses a service whose main PID is taken, if something on the host would then take that number for the service's.
 //!
-//! A closed PID file in `/run` gets the host's PID, and the unit's commands enter the namespace. But systemd
+//! A PID file in `/run` gets the host's PID, and the unit's commands enter the namespace. But systemd
 //! believes a PID file or a `MAINPID=` of root, even for a process outside the unit (`service_load_pid_file()`, src/core/service.c).
 
 use crate::engine::prelude::*;
@@ -10,6 +10,7 @@ use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_host::paths::path_of;
 use pmig_host::view;
 use pmig_image::data;
+use pmig_image::file_rules::runtime_file;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_sys::gone::UnlessGone;
 use pmig_vessels::tids;
@@ -56,7 +57,8 @@ fn publication(
     let open = tree
         .files
         .iter()
-        .filter(|file| file.is_writable() && file.path.ends_with(b".pid"));
+        .filter(|file| file.is_writable() && file.path.ends_with(b".pid"))
+        .filter(|file| runtime_file(tree, &file.path).is_none());
     let mut files = open
         .map(|file| path_of(&file.path))
         .chain(named.map(Path::new));

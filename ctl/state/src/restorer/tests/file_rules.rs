@@ -600,6 +600,28 @@ fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestRe
 
 #[test]
 #[ignore = "needs root"]
+fn an_open_pid_file_gets_the_new_pid() -> TestResult {
+    let run = pmig_fixtures::directory();
+    let path = run.path().join("crond.pid");
+    fs::write(&path, "4000000\n")?;
+    let mut tree = workload(4_000_000, &[]);
+    let file = hold(
+        &mut tree,
+        FileKind::Regular,
+        &path,
+        open::READ | open::WRITE,
+    )?;
+    runtime_files::describe_below(&mut tree, run.path(), &[], &[].into(), Running)?;
+    create::runtime_files(&tree, |_| Some(std::process::id()))?;
+    assert_eq!(
+        std::io::read_to_string(file)?,
+        format!("{}\n", std::process::id())
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_runtime_file_replaces_a_stale_one_unless_it_is_contested() -> TestResult {
     let run = tempfile::tempdir_in("/dev/shm")?;
     let (directory, path) = (run.path().join("unit"), run.path().join("unit/args"));
