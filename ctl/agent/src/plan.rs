@@ -205,6 +205,8 @@ pub(crate) struct ArrivalPlan<'a> {
     pub(crate) expects_postcopy: bool,
     /// Whether the processes may resume before their pre-copied pages are installed.
     pub(crate) may_defer: bool,
+    /// Whether the admission has reported `pid-published`, which the user must have accepted.
+    pub(crate) may_lose_pid: bool,
 }
 
 impl<'a> ArrivalPlan<'a> {
@@ -222,6 +224,7 @@ impl<'a> ArrivalPlan<'a> {
             has_head_start: false,
             expects_postcopy: false,
             may_defer: false,
+            may_lose_pid: false,
         }
     }
 }

@@ -93,7 +93,7 @@ pub(crate) fn of_recall(accepted: &[String]) -> Vec<String> {
     undone.chain(accepted.iter().cloned()).collect()
 }
 
-fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {
+pub(crate) fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {
     all.iter().any(|report| report.code == kind.code)
 }
 

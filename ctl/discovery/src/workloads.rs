@@ -16,6 +16,7 @@ use crate::service::Catalog;
 use crate::service::Service;
 use crate::surroundings::References;
 use crate::unclaimed;
+use pmig_host::process::own_pid_of;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager::Properties;
@@ -97,10 +98,41 @@ pub(crate) fn service(
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = findings.packages;
     discovery.workload.logs = findings.logs;
-    let mut declarations = catalog.declarations.iter();
-    discovery.workload.rewrites_pid_file =
-        declarations.any(|entry| entry.rewrites_pid_file && entry.covers(unit));
+    for entry in catalog
+        .declarations
+        .iter()
+        .filter(|entry| entry.covers(unit))
+    {
+        discovery.workload.rewrites_pid_file |= entry.rewrites_pid_file;
+        discovery.workload.signals_as_itself |= entry.signals_as_itself;
+    }
+    discovery.workload.pid_file = pid_file(host, &discovery.workload.items, processes)?;
     Ok(discovery)
+}
+
+/// Returns a file at the top of a data directory that has the PID of one of the service's processes.
+fn pid_file(host: &Host, items: &[DataItem], processes: &Processes) -> io::Result<Option<PathBuf>> {
+    for item in items
+        .iter()
+        .filter(|item| item.treatment == Treatment::Moved && !item.is_file)
+    {
+        for path in host.children(&item.path)? {
+            if path.extension().is_none_or(|extension| extension != "pid") {
+                continue;
+            }
+            let pid = host
+                .text(&path)?
+                .lines()
+                .next()
+                .and_then(|line| line.trim().parse::<u32>().ok());
+            for process in &processes.own {
+                if pid == Some(own_pid_of(process.pid)?) {
+                    return Ok(Some(path));
+                }
+            }
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) fn container(

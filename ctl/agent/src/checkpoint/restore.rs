@@ -18,10 +18,12 @@ use crate::machine::Parked;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::plan::ArrivalPlan;
+use crate::risks;
 use crate::shared::doubt::Doubt;
 use crate::shared::doubt::Outcome;
 use crate::shared::folder::act;
 use pmig_core::commit::State;
+use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_core::phase::Phase;
 use pmig_host::stored_process::Process;
 use pmig_net::transport::address::PeerAddress;
@@ -168,6 +170,7 @@ impl Restore<'_> {
             source_cpu: Some(saved.summary.host.cpu.clone()),
             checkpoint: Some(saved.checkpoint.clone()),
             may_defer: true,
+            may_lose_pid: risks::has(&prepared.notes, &PID_PUBLISHED),
             ..ArrivalPlan::new(id, &captured.records, allowance)
         };
         let mut vessel = phases.run(Phase::Prepare, |_| {

@@ -25,6 +25,7 @@ use pmig_resources::host_check;
 use pmig_resources::mounts::nodes;
 use pmig_resources::netns::nftables;
 use pmig_resources::private_copies::transfer::Ask;
+use pmig_resources::service::published_pid;
 use pmig_runtime::created::place_layer;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_ties::forwarding::takeover;
@@ -92,6 +93,13 @@ impl HostDestination {
             .map_err(pmig_proto::system_error("the forwarded sockets"))?;
         if !self.build_at_home(&mut tree)? {
             self.build_anew(&tree)?;
+            let main = tree
+                .service()
+                .and_then(|service| tree.place_of(service.main));
+            let host_pid = main.and_then(|index| self.vessels.restorer.pid(index));
+            if let Some(host_pid) = host_pid.filter(|_| !self.may_lose_pid) {
+                published_pid::ensure_kept(&self.tree, host_pid).map_err(build_error)?;
+            }
         }
         self.vessels.register_new()?;
         self.vessels.reconnect(&tree)?;

@@ -220,6 +220,8 @@ pub(crate) struct HostDestination {
     pub(crate) spare: Option<PostcopyReceiver>,
     /// Whether they may resume before the pre-copied pages are installed.
     pub(crate) may_defer: bool,
+    /// See [`ArrivalPlan::may_lose_pid`].
+    may_lose_pid: bool,
     /// The page store, if memory comes through one.
     pub(crate) page_store: Option<PageStore>,
     /// Fetches their missing pages after the thaw.

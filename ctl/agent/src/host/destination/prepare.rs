@@ -132,6 +132,7 @@ impl HostDestination {
             machine: machine.clone(),
             migration,
             source: plan.source.clone(),
+            may_lose_pid: plan.may_lose_pid,
             may_defer: plan.may_defer && !cpu_change.needs_all_pages(),
             cpu_change,
             is_restore: plan.checkpoint.is_some(),

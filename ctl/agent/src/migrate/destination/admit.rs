@@ -13,8 +13,10 @@ use crate::migrate::private_copies;
 use crate::policy;
 use crate::policy::max_records;
 use crate::policy::Allowance;
+use crate::risks;
 use crate::siblings::MAX_MEMBERS;
 use crate::survey::Survey;
+use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_core::phase::Phase;
 use pmig_host::found::Found;
 use pmig_image::homefs::HomefsImage;
@@ -240,6 +242,7 @@ impl DestinationRun<'_> {
                         first: frame,
                         has_private_copies: private_copies::are_needed(&obstacles),
                         lacks_image: container_image::is_needed(&obstacles),
+                        may_lose_pid: risks::has(&obstacles, &PID_PUBLISHED),
                     }))
                 }
             }

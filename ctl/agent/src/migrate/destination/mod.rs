@@ -115,6 +115,7 @@ struct Admitted {
     first: Frame,
     has_private_copies: bool,
     lacks_image: bool,
+    may_lose_pid: bool,
 }
 
 /// This host is ready for memory.

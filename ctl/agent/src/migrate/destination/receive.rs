@@ -138,6 +138,7 @@ impl DestinationRun<'_> {
                 precopy_bytes: prepare.precopy_bytes,
                 expects_postcopy: prepare.expects_postcopy && prepare.store.is_none(),
                 may_defer: prepare.expects_postcopy || prepare.store.is_some(),
+                may_lose_pid: admitted.may_lose_pid,
                 ..ArrivalPlan::new(migration, &survey.records, allowance)
             };
             let has_stream = admitted.lacks_image || survey.streams_log();

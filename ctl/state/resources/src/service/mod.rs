@@ -3,5 +3,5 @@
 
 pub mod activation;
 pub(crate) mod codec;
-mod published_pid;
+pub mod published_pid;
 pub(crate) mod resource;

@@ -8,33 +8,81 @@ use crate::engine::prelude::*;
 use crate::threads;
 use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_host::paths::path_of;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_image::data;
 use pmig_image::file_rules::runtime_file;
+use pmig_image::process::Image;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::status::Status;
+use pmig_vessels::plan;
 use pmig_vessels::tids;
 use std::fs;
 use std::io;
 use std::path::Path;
+
+/// Returns the PID of the main process of a system service if it must be systemd's child in a new PID namespace, or else 0.
+pub fn outer_child(tree: &Tree) -> u32 {
+    let is_orphan = |image: &Image| tree.place_of(image.process.parent_pid.get()).is_none();
+    let service = tree.service().filter(|service| {
+        unit_name::split(&service.name).0.is_none()
+            && tree.place_of(1).is_none()
+            && tree.ties.of_job().is_none()
+            && tree
+                .place_of(service.main)
+                .is_some_and(|index| is_orphan(&tree.processes[index]))
+    });
+    service.map_or(0, |service| service.main)
+}
 
 pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
     let has_host_pids = check.mode == CaptureMode::Running && tree.place_of(1).is_none();
     let Some(service) = tree.service().filter(|_| has_host_pids) else {
         return;
     };
-    let main = service.main;
+    // Only an outer child keeps its host PID in a new namespace.
+    let mut needed = match outer_child(tree) {
+        0 => plan::numbers(tree),
+        main => [main].into(),
+    };
+    needed.retain(|number| !threads::restore::is_ending(*number));
     // The restore asks again, and fails on an error.
-    if threads::restore::is_ending(main) || !matches!(tids::first_taken([main]), Ok(Some(_))) {
+    if !matches!(tids::first_taken(needed), Ok(Some(_))) {
         return;
     }
-    let found = publication(tree, service, &view::on_host(Path::new("/etc/logrotate.d")));
-    if let Some(Some(way)) = check.report.checked("the PID files", found) {
-        check.report.add(
-            &PID_PUBLISHED,
-            format!("{main}, which {} {way}", service.name),
-        );
+    if let Some(Some(way)) = check.report.checked("the PID files", published(tree)) {
+        let object = format!("{}, which {} {way}", service.main, service.name);
+        check.report.add(&PID_PUBLISHED, object);
     }
+}
+
+/// Fails if the main process of the `survey` has got another `host_pid`, and that is a risk. Its own may have been taken since the
+/// admission.
+pub fn ensure_kept(survey: &Tree, host_pid: u32) -> Result<(), VesselError> {
+    let Some(service) = survey.service().filter(|service| service.main != host_pid) else {
+        return Ok(());
+    };
+    match published(survey).map_err(VesselError::agent("look for PID files"))? {
+        Some(_) => Err(VesselError::PidTaken { tid: service.main }),
+        None => Ok(()),
+    }
+}
+
+fn published(tree: &Tree) -> io::Result<Option<String>> {
+    match tree.service().filter(|_| tree.place_of(1).is_none()) {
+        Some(service) => publication(tree, service, &view::on_host(Path::new("/etc/logrotate.d"))),
+        None => Ok(None),
+    }
+}
+
+/// Returns whether the account of `service` may signal the process that has its main PID here (`kill_ok_by_cred()`, kernel/signal.c).
+fn may_signal_holder(tree: &Tree, service: &ServiceImage) -> io::Result<bool> {
+    let main = tree.place_of(service.main);
+    let uid = main.map_or(0, |index| tree.processes[index].file_user().0);
+    let holder = Status::read(service.main).unless_gone()?;
+    let uids = holder.and_then(|status| status.uids());
+    Ok(uid == 0 || uids.is_some_and(|[real, _, saved, _]| [real, saved].contains(&uid)))
 }
 
 /// Returns how `service` makes its PID known. `rotations` is the directory of logrotate's rules.
@@ -45,6 +93,12 @@ fn publication(
 ) -> io::Result<Option<String>> {
     if data::workload(tree).is_some_and(|workload| workload.rewrites_pid_file) {
         return Ok(Some("writes into its PID file when it reloads".to_owned()));
+    }
+    if let Some(workload) = data::workload(tree) {
+        let is_harmless = workload.signals_as_itself && !may_signal_holder(tree, service)?;
+        if let Some(path) = workload.pid_file.as_ref().filter(|_| !is_harmless) {
+            return Ok(Some(format!("keeps in {}", path.display())));
+        }
     }
     let setting = |key| service.unit.as_ref().and_then(|unit| unit.setting(key));
     let is_volatile = |path: &&str| {
@@ -148,5 +202,41 @@ mod tests {
             assert!(publication(&tree, &service, directory.path())?.is_some());
         }
         Ok(())
+    }
+
+    #[test]
+    fn a_main_process_that_has_lost_a_published_pid_fails_the_restore() {
+        let main = std::process::id();
+        let mut tree = pmig_fixtures::image(main);
+        tree.services.push(ServiceImage {
+            name: "a.service".into(),
+            main,
+            is_parted: false,
+            unit: None,
+        });
+        assert!(ensure_kept(&tree, main + 1).is_ok());
+        // This process holds the number.
+        let holder = nix::unistd::getuid().as_raw();
+        for (signals_as_itself, uid, is_refused) in [
+            (false, holder + 1, true),
+            (true, holder + 1, false),
+            (true, holder, true),
+            (true, 0, true),
+        ] {
+            let own = tree.processes[0].threads[0].credentials.as_mut();
+            own.expect("credentials").credentials.fsuid.set(uid);
+            tree.workload = Some(pmig_host::workload::Workload {
+                pid_file: Some("/srv/a.pid".into()),
+                signals_as_itself,
+                ..Default::default()
+            });
+            assert!(ensure_kept(&tree, main).is_ok());
+            let result = ensure_kept(&tree, main + 1);
+            assert_eq!(
+                matches!(result, Err(VesselError::PidTaken { .. })),
+                is_refused,
+                "{uid}"
+            );
+        }
     }
 }

@@ -6,8 +6,6 @@ use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::EXIT_TIMEOUT;
 use pmig_host::error::VesselError;
-use pmig_host::unit_name;
-use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_memory::staged::StagedMemory;
 use pmig_resources::engine::fdstore::FdStore;
@@ -15,6 +13,7 @@ use pmig_resources::engine::needs::Needs;
 use pmig_resources::namespaces::users::PreparedUserNamespace;
 use pmig_resources::registry;
 use pmig_resources::registry::stage;
+use pmig_resources::service::published_pid::outer_child;
 use pmig_resources::threads;
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::deadline::Deadline;
@@ -57,20 +56,6 @@ fn count(tree: &Tree, needs: &Needs) -> usize {
 pub(super) fn slots(tree: &Tree, needs: &Needs) -> usize {
     let count = count(tree, needs);
     2 * count + count / 4 + 64 + HELPERS + count.min(1024)
-}
-
-/// Returns the PID of the main process of a system service if it must be systemd's child in a new PID namespace, or else 0.
-fn outer_child(tree: &Tree) -> u32 {
-    let is_orphan = |image: &Image| tree.place_of(image.process.parent_pid.get()).is_none();
-    let service = tree.service().filter(|service| {
-        unit_name::split(&service.name).0.is_none()
-            && index_of_init(tree).is_none()
-            && tree.ties.of_job().is_none()
-            && tree
-                .place_of(service.main)
-                .is_some_and(|index| is_orphan(&tree.processes[index]))
-    });
-    service.map_or(0, |service| service.main)
 }
 
 impl TreeRestorer {
