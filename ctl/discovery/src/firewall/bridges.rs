@@ -10,6 +10,7 @@ use crate::firewall::verdicts;
 use pmig_host::workload::Network;
 use pmig_host::workload::Subnet;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// How the bridges begin that stand in for one whose name is taken.
 const PREFIX: &str = "pmigbr";
@@ -19,7 +20,20 @@ const DEFAULT: &str = "incusbr0";
 /// The subnets of this host's interfaces, by their names.
 pub(super) type Interfaces = BTreeMap<String, Vec<Subnet>>;
 
-/// Returns the administrator's rules that name a bridge or its subnets, without those values, each with its chain.
+/// Returns whether `value`, an address, a range or a subnet, has `address`.
+fn has_address(value: &str, address: IpAddr) -> bool {
+    if let Some(range) = Subnet::parse(value) {
+        return range.overlaps(Subnet { address, ..range });
+    }
+    let (first, last) = value.split_once('-').unwrap_or((value, value));
+    let range = first
+        .parse::<IpAddr>()
+        .ok()
+        .zip(last.parse::<IpAddr>().ok());
+    range.is_some_and(|(first, last)| (first..=last).contains(&address))
+}
+
+/// Returns the administrator's rules that name a bridge, its subnets or its gateways, without those values, each with its chain.
 fn rules_for(ruleset: &Ruleset, name: &str, subnets: &[Subnet]) -> BTreeMap<String, String> {
     let contains = |value: &String| {
         let covers = |range: Subnet| {
@@ -29,9 +43,14 @@ fn rules_for(ruleset: &Ruleset, name: &str, subnets: &[Subnet]) -> BTreeMap<Stri
         };
         Subnet::parse(value).is_some_and(covers)
     };
+    let has_gateway = |value: &String| {
+        subnets
+            .iter()
+            .any(|subnet| has_address(value, subnet.address))
+    };
     let names_it = |condition: &Condition| match condition.field {
         Field::Input | Field::Output => verdicts::names_interface(&condition.values, name),
-        Field::Source | Field::Destination => condition.values.iter().any(contains),
+        Field::Source | Field::Destination => condition.values.iter().any(has_gateway),
         _ => false,
     };
     let mut found = BTreeMap::new();
@@ -51,10 +70,14 @@ fn rules_for(ruleset: &Ruleset, name: &str, subnets: &[Subnet]) -> BTreeMap<Stri
                 continue;
             }
             let mut conditions = rule.conditions.clone();
-            conditions
+            for condition in conditions
                 .iter_mut()
                 .filter(|condition| names_it(condition))
-                .for_each(|condition| condition.values.clear());
+            {
+                // A rule for a gateway does not stand in for one for a subnet.
+                let is_whole = condition.values.iter().any(contains);
+                condition.values = Vec::from_iter(is_whole.then(|| "subnet".to_owned()));
+            }
             let place = format!("chain {chain} of table {} {}", table.family, table.name);
             found.insert(format!("{place} {conditions:?} {:?}", rule.verdict), place);
         }
@@ -93,5 +116,5 @@ pub(super) fn missing_rule(
     )
     .into_iter();
     let (_, place) = expected.find(|(rule, _)| !own.contains_key(rule))?;
-    Some(format!("{name} with {gateway} (on the destination, {place} has a rule for {usual} or its subnet, and none for this bridge)"))
+    Some(format!("{name} with {gateway} (on the destination, {place} has a rule for {usual} or its addresses, and none for this bridge)"))
 }

@@ -428,6 +428,11 @@ fn the_rules_for_the_bridge_of_incus_must_cover_the_one_in_its_place() {
         (&[accept, "-i pmigbr+ -j DROP"], true),
         (&[accept, "-i pmigbr+ -j ACCEPT"], false),
         (&[drop], true),
+        (&["-d 10.9.0.1/32 -j DROP"], true),
+        (&["-d 10.9.0.1 -j DROP"], true),
+        (&["-d 10.9.0.1/32 -j DROP", "-d 10.8.0.1/32 -j DROP"], false),
+        (&["-d 10.9.0.57/32 -j DROP"], false),
+        (&[drop, "-s 10.8.0.1/32 -p tcp -j DROP"], true),
         (&[drop, "-s 10.8.0.0/24 -p tcp -j DROP"], false),
         (
             &[
