@@ -14,6 +14,7 @@ use crate::undo_log::files::Stamp;
 use crate::undo_log::hidden_backup::HiddenBackup;
 use crate::undo_log::replaced::ReplacedFiles;
 use crate::undo_log::UndoLog;
+use nix::unistd::geteuid;
 use pmig_host::error::VesselError;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
@@ -187,14 +188,19 @@ impl UndoLog {
             .map(|entry| (entry.backup(), &entry.path))
             .collect();
         let mut replaced = ReplacedFiles::new(self.migration());
+        let uid = self
+            .user
+            .as_ref()
+            .map_or_else(|| geteuid().as_raw(), |user| user.uid);
+        let mut failures = Vec::new();
         as_user(self.file_user().as_ref(), || {
+            replaced.resume(&self.precious, uid);
             for (backup, expected) in self.backups() {
-                log_error(self.step("remove", &backup, || {
+                let mut neighbour = backup.clone();
+                let result = self.step("remove", &backup, || {
                     let hidden = HiddenBackup::find(&backup, expected);
-                    let neighbour = hidden
-                        .as_ref()
-                        .map_or(&backup, |hidden| &hidden.directory)
-                        .clone();
+                    neighbour
+                        .clone_from(hidden.as_ref().map_or(&backup, |hidden| &hidden.directory));
                     let mut dispose = |path: &[u8]| match origins.get(&backup) {
                         Some(origin)
                             if Stamp::of_path(path)?
@@ -208,13 +214,24 @@ impl UndoLog {
                         Some(hidden) => hidden.take(dispose),
                         None => dispose(&backup),
                     }
-                }));
+                });
+                match (result, origins.get(&backup)) {
+                    (Err(error), Some(origin)) => failures.push(format!(
+                        "the earlier {} stays at {}, since it cannot be set aside: {error}",
+                        path_of(origin).display(),
+                        path_of(&neighbour).display()
+                    )),
+                    (result, _) => log_error(result),
+                }
             }
         });
         // The logs have a directory of their own in the agent's state directory.
         if let Some(state) = self.file.as_ref().and_then(|file| file.ancestors().nth(2)) {
-            self.failures.extend(replaced.set_aside(&Store::new(state)));
+            failures.extend(replaced.set_aside(&Store::new(state)));
         }
+        // Settling the log tries again.
+        failures.retain(|failure| !self.failures.contains(failure));
+        self.failures.append(&mut failures);
     }
 
     /// Returns whether a staged file or a backup proves that the log has not been settled.

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::MetadataExt;
 
 /// The replaced files of one migration.
 pub(super) struct ReplacedFiles {
@@ -37,6 +38,30 @@ impl ReplacedFiles {
         }
     }
 
+    fn holder_in(&self, directory: &[u8]) -> Vec<u8> {
+        [
+            directory,
+            b"/.pmig-",
+            self.migration.as_bytes(),
+            b"-replaced",
+        ]
+        .concat()
+    }
+
+    /// Takes over the holders of `uid` that a crash or an error has left above the `origins`.
+    pub(super) fn resume(&mut self, origins: &BTreeSet<Vec<u8>>, uid: u32) {
+        let ancestors = origins.iter().flat_map(|path| ancestor_directories(path));
+        let mut directories = BTreeSet::from_iter(ancestors);
+        directories.extend(origins.first().map(|_| &b""[..]));
+        for directory in directories {
+            let holder = self.holder_in(directory);
+            let status = path_of(&holder).symlink_metadata();
+            if status.is_ok_and(|status| status.is_dir() && status.uid() == uid) {
+                self.holders.insert(holder);
+            }
+        }
+    }
+
     /// Moves the `backup` of the file `origin` into a holder beside the path `neighbour`.
     pub(super) fn gather(
         &mut self,
@@ -45,13 +70,7 @@ impl ReplacedFiles {
         neighbour: &[u8],
     ) -> io::Result<()> {
         let directory = ancestor_directories(neighbour).pop().unwrap_or_default();
-        let holder = [
-            directory,
-            b"/.pmig-",
-            self.migration.as_bytes(),
-            b"-replaced",
-        ]
-        .concat();
+        let holder = self.holder_in(directory);
         // One that exists already may be another user's.
         if !self.holders.contains(&holder) {
             create_private(&holder)?;
@@ -83,5 +102,28 @@ impl ReplacedFiles {
             Some(format!("the files that were replaced stay in {path}, since they cannot be set aside: {error}"))
         };
         self.holders.iter().filter_map(failure).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_agent_finds_the_files_that_were_gathered() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let root = root.path().canonicalize()?;
+        let at = |name: &str| root.join(name).into_os_string().into_encoded_bytes();
+        let (backup, origin) = (at("backup"), at("directory/file"));
+        std::fs::write(path_of(&backup), "theirs")?;
+        let mut crashed = ReplacedFiles::new("id".to_owned());
+        crashed.gather(&backup, &origin, &backup)?;
+        let (origins, uid) = (BTreeSet::from([origin]), root.metadata()?.uid());
+        let mut next = ReplacedFiles::new("id".to_owned());
+        next.resume(&origins, uid + 1);
+        assert!(next.holders.is_empty());
+        next.resume(&origins, uid);
+        assert_eq!(next.holders, BTreeSet::from([at(".pmig-id-replaced")]));
+        Ok(())
     }
 }
