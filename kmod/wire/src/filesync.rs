@@ -90,6 +90,8 @@ wire_struct! {
     /// A stale copy: a writable file that the processes left on an earlier host. When they return there, it is removed if
     /// it has been deleted in the meantime. The tail is its path from the initial root.
     #[doc(alias = "stale")]
+    ///
+    /// The path may be followed by a NUL and the ctime in nanoseconds, as a little-endian `u64`.
     pub struct Remnant, size = 28 {
         /// Its inode number on that host.
         pub inode: U64,

@@ -8,7 +8,7 @@ use crate::directories;
 use crate::nodes::make_hard_link;
 use crate::plan;
 use crate::plan::Verdict;
-use crate::stale_copies::restore::is_stale;
+use crate::stale_copies::restore::is_disposable;
 use crate::stream;
 use crate::trees;
 use crate::trees::restore::TreePlan;
@@ -185,6 +185,7 @@ impl StagedFiles {
             remembered.map_err(VesselError::agent("stat a directory"))?;
             let fate = trees.fate();
             self.undo_log.removed = fate.removed;
+            self.undo_log.precious.extend(fate.touched);
             self.undo_log.remnants = fate.elsewhere;
             let missing = directories::restore::missing(tree).into_iter();
             ways.extend(missing.map(|way| (way.path.as_slice(), way)));
@@ -246,7 +247,7 @@ impl StagedFiles {
             tree.is_private(path)
                 || file_rules::runtime_file(tree, path).is_some()
                 || self.is_restore && flags & CONTENTS_REPLACES != 0
-                || is_stale(tree, path, &stamp)
+                || is_disposable(tree, path, &stamp)
         };
         if !before.is_none_or(is_outdated) {
             self.undo_log.precious.insert(path.to_vec());
@@ -639,6 +640,7 @@ mod tests {
             inode: status.ino(),
             size: status.size(),
             mtime: (status.mtime(), status.mtime_nsec() as u32),
+            ctime_ns: None,
         });
         let mut copies = StagedFiles::new(Some(root.path()), MigrationId::from_bytes([9; 16]));
         copies.prepare(&tree, CaptureMode::Frozen).expect("begun");

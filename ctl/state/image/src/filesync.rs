@@ -40,9 +40,32 @@ pub struct StaleCopy {
     pub size: u64,
     /// Its mtime: seconds and nanoseconds.
     pub mtime: (i64, u32),
+    /// Its ctime, which no program can set. Release 0.17.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ctime_ns: Option<u64>,
 }
 
 impl pmig_sys::stored::Stored for StaleCopy {}
+
+impl StaleCopy {
+    /// Returns the tail of its record: the path, and after a NUL the ctime, if it has one.
+    pub fn tail(&self) -> Vec<u8> {
+        let mut tail = self.path.clone();
+        if let Some(ctime) = self.ctime_ns {
+            tail.push(0);
+            tail.extend(ctime.to_le_bytes());
+        }
+        tail
+    }
+
+    /// The inverse of [`Self::tail`].
+    pub fn split_tail(tail: &[u8]) -> (&[u8], Option<u64>) {
+        match tail.split_last_chunk() {
+            Some(([path @ .., 0], ctime)) => (path, Some(u64::from_le_bytes(*ctime))),
+            _ => (tail, None),
+        }
+    }
+}
 
 impl From<&StaleCopy> for filesync::Remnant {
     fn from(one: &StaleCopy) -> Self {

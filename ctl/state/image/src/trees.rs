@@ -174,7 +174,19 @@ impl StaleCopy {
             inode: status.inode,
             size,
             mtime,
+            ctime_ns: Some(Self::ctime_of(status)),
         }
+    }
+
+    /// Returns the value for [`Self::ctime_ns`].
+    pub fn ctime_of(status: &Status) -> u64 {
+        let seconds = (status.ctime_seconds as u64).wrapping_mul(1_000_000_000);
+        seconds.wrapping_add(status.ctime_nanoseconds.into())
+    }
+
+    /// Returns whether it has the inode number, size and mtime of `other`.
+    pub fn has_version_of(&self, other: &Self) -> bool {
+        (self.inode, self.size, self.mtime) == (other.inode, other.size, other.mtime)
     }
 
     /// Builds a [`REMNANT_ROOT`] or [`REMNANT_CONFLICT`] record.
@@ -184,6 +196,7 @@ impl StaleCopy {
             inode: 0,
             size: kind,
             mtime: (0, 0),
+            ctime_ns: None,
         }
     }
 

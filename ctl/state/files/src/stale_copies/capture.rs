@@ -106,7 +106,11 @@ pub fn leave(tree: &mut Tree, followed: &BTreeSet<Vec<u8>>) {
         let offers = tree.offered().into_iter();
         let offers = offers.filter(|offer| !tree.is_private(&offer.first.path));
         let changed = offers.filter(|offer| offer.group.iter().any(could_change));
-        changed.map(|offer| remnant(offer.first)).collect()
+        let with_ctime = |of: &OpenFile| StaleCopy {
+            ctime_ns: stale_copies::restore::ctime_at(&of.path),
+            ..remnant(of)
+        };
+        changed.map(|offer| with_ctime(offer.first)).collect()
     };
     tree.remnants.extend(left);
 }
@@ -118,5 +122,6 @@ pub fn remnant(of: &OpenFile) -> StaleCopy {
         inode: file.inode.get(),
         size: file.size.get(),
         mtime: (file.mtime_seconds.get(), file.mtime_nanoseconds.get()),
+        ctime_ns: None,
     }
 }

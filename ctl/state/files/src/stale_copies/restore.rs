@@ -8,10 +8,12 @@ use pmig_host::process_tree::first_alive;
 use pmig_host::view;
 use pmig_image::filesync::StaleCopy;
 use pmig_image::tree::Tree;
+use pmig_sys::file;
 use pmig_sys::procfs::tasks;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use std::collections::HashSet;
+use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -111,6 +113,8 @@ fn time_namespaces() -> io::Result<HashSet<String>> {
 pub(crate) struct StaleCopies {
     /// Unchanged here, and since deleted where the processes ran.
     pub(crate) removed: Vec<(Vec<u8>, Stamp)>,
+    /// Those of them that may have been edited all the same.
+    pub(crate) touched: Vec<Vec<u8>>,
     /// On other hosts, as far as this one can tell.
     pub(crate) elsewhere: Vec<StaleCopy>,
 }
@@ -134,6 +138,23 @@ pub(crate) fn is_stale(tree: &Tree, path: &[u8], stamp: &Stamp) -> bool {
     copies.any(|copy| copy.path == path && is_unchanged(tree, stamp, copy))
 }
 
+pub(super) fn ctime_at(path: &[u8]) -> Option<u64> {
+    let status = file::status_of_path(&CString::new(path).ok()?, false).ok()?;
+    Some(StaleCopy::ctime_of(&status))
+}
+
+/// An edit may keep the size and mtime, but not the ctime. That also changes with the mode or a link, so it decides only whether
+/// the file is set aside.
+fn is_untouched(stamp: &Stamp, copy: &StaleCopy) -> bool {
+    stamp.is_of(copy) && copy.ctime_ns.is_some() && copy.ctime_ns == ctime_at(&copy.path)
+}
+
+/// Returns whether the file with `stamp` is a stale copy that need not be set aside.
+pub(crate) fn is_disposable(tree: &Tree, path: &[u8], stamp: &Stamp) -> bool {
+    let mut copies = tree.remnants.iter();
+    copies.any(|copy| copy.path == path && is_untouched(stamp, copy))
+}
+
 /// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
 pub(crate) fn fate(tree: &Tree) -> StaleCopies {
     let coming = tree.files.iter().filter(|of| of.can_be_offered());
@@ -149,6 +170,9 @@ pub(crate) fn fate(tree: &Tree) -> StaleCopies {
         if let Some(now) = now.filter(|now| is_unchanged(tree, now, one)) {
             if settled.insert(one.path.as_slice()) {
                 fate.removed.push((one.path.clone(), now));
+                if !is_untouched(&now, one) {
+                    fate.touched.push(one.path.clone());
+                }
             }
         }
     }
@@ -172,6 +196,7 @@ mod tests {
             inode: 41,
             size: 42,
             mtime: (43, 44),
+            ctime_ns: None,
         }];
         assert_eq!(read(file.path()).expect("read"), copies);
         write(file.path(), &copies).expect("written");
@@ -189,10 +214,12 @@ mod tests {
             inode: 0,
             size: 0,
             mtime: (0, 0),
+            ctime_ns: None,
         });
         assert!(fate(&tree).removed.is_empty());
         tree.homefs.is_back = true;
         assert_eq!(fate(&tree).removed[0].0, tree.remnants[0].path);
+        assert_eq!(fate(&tree).touched, [tree.remnants[0].path.clone()]);
         fs::write(&file, "newer")?;
         assert!(fate(&tree).removed.is_empty());
         Ok(())
@@ -206,6 +233,28 @@ mod tests {
         let mut tree = Tree::default();
         tree.remnants.extend([copy.clone(), copy.clone()]);
         assert_eq!(fate(&tree).elsewhere, [copy]);
+        Ok(())
+    }
+
+    #[test]
+    fn a_stale_copy_is_not_disposable_after_an_edit_that_keeps_its_mtime() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        let path = file.path().as_os_str().as_encoded_bytes();
+        let write = |text: &str| {
+            fs::write(&file, text)?;
+            file.as_file().set_modified(std::time::UNIX_EPOCH)?;
+            pmig_sys::file::status_of(file.as_fd())
+        };
+        let (status, mut tree) = (write("ours")?, Tree::default());
+        let (copy, stamp) = (StaleCopy::of(path, &status), Stamp::from(&status));
+        assert_eq!(StaleCopy::split_tail(&copy.tail()), (path, copy.ctime_ns));
+        assert_eq!(StaleCopy::split_tail(path), (path, None));
+        tree.remnants.push(copy);
+        assert!(is_disposable(&tree, path, &stamp) && fate(&tree).touched.is_empty());
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        assert_eq!(Stamp::from(&write("mine")?), stamp);
+        assert!(is_stale(&tree, path, &stamp) && !is_disposable(&tree, path, &stamp));
+        assert_eq!(fate(&tree).touched, [path.to_vec()]);
         Ok(())
     }
 

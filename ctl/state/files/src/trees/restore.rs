@@ -213,7 +213,9 @@ impl<'a> TreePlan<'a> {
     /// Returns whether the processes have left this file here, and it has not changed since.
     fn is_stale(&self, path: &[u8], status: &Status) -> bool {
         let now = StaleCopy::of(path, status);
-        self.stale.get(path).is_some_and(|all| all.contains(&&now))
+        self.stale
+            .get(path)
+            .is_some_and(|all| all.iter().any(|copy| copy.has_version_of(&now)))
     }
 
     fn is_written(&self, path: &[u8]) -> bool {
@@ -420,7 +422,7 @@ fn status_of(path: &[u8], follow: bool) -> io::Result<Status> {
 
 /// Returns whether the stale copy is on this host, unchanged.
 fn is_here(one: &StaleCopy) -> bool {
-    status_of(&one.path, false).is_ok_and(|now| StaleCopy::of(&one.path, &now) == *one)
+    status_of(&one.path, false).is_ok_and(|now| StaleCopy::of(&one.path, &now).has_version_of(one))
 }
 
 /// Returns the paths that processes of this host have open for writing. The mode of a procfs link is the access mode of

@@ -57,7 +57,7 @@ pub struct UndoLog {
     /// Whether an entry tells that it was placed during the restore. In a log of 0.4.0 it does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) marks_placed: bool,
-    /// The paths at which an entry replaces a file of this host's own, which is set aside.
+    /// The paths at which a file is replaced or removed that may be this host's own, and so is set aside.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) precious: BTreeSet<Vec<u8>>,
     /// Created directories, parents first.

@@ -181,11 +181,10 @@ impl UndoLog {
 
     /// Makes the placement final.
     pub(crate) fn drop_backups(&mut self) {
-        let precious = self
-            .staged()
-            .filter(|entry| self.precious.contains(&entry.path));
-        let origins: HashMap<_, _> = precious
-            .map(|entry| (entry.backup(), &entry.path))
+        let staged = self.staged().map(|entry| (entry.backup(), &entry.path[..]));
+        let origins: HashMap<_, _> = staged
+            .chain(self.stale().map(|(path, _, backup)| (backup, path)))
+            .filter(|(_, path)| self.precious.contains(*path))
             .collect();
         let mut replaced = ReplacedFiles::new(self.migration());
         let uid = self

@@ -85,12 +85,14 @@ pub(crate) fn take(
             bounded(kind, tree.ways.len())
         }
         Kind::Remnant => {
-            let (one, path) = parse::<filesync::Remnant>(record)?;
+            let (one, tail) = parse::<filesync::Remnant>(record)?;
+            let (path, ctime_ns) = StaleCopy::split_tail(tail);
             tree.remnants.push(StaleCopy {
                 path: path.to_vec(),
                 inode: one.inode.get(),
                 size: one.size.get(),
                 mtime: (one.mtime_seconds.get(), one.mtime_nanoseconds.get()),
+                ctime_ns,
             });
             bounded(kind, tree.remnants.len())
         }
@@ -224,6 +226,7 @@ mod tests {
             inode: 7,
             size: 8,
             mtime: (-9, 10),
+            ctime_ns: Some(11),
         });
         tree
     }

@@ -141,7 +141,7 @@ fn encode(tree: &Tree, out: &mut Buffer) {
         out.record(&Database { file }, &tail);
     }
     for one in &tree.remnants {
-        out.record(&pmig_wire::filesync::Remnant::from(one), &one.path);
+        out.record(&pmig_wire::filesync::Remnant::from(one), &one.tail());
     }
 }
 
