@@ -62,8 +62,15 @@ fn host_names(hosts: &str) -> impl Iterator<Item = Vec<&str>> {
     entries.map(|entry| entry.split_whitespace().skip(1).collect())
 }
 
-/// Returns the risks for what the generated files of `container`, whose root directory is `root`, would lose.
-pub(crate) fn edits(container: &Value, root: &Path) -> io::Result<Vec<Found>> {
+/// Returns the ID of the infra container whose files a member of a pod shares.
+pub(crate) fn infra_of(container: &Value) -> Option<&str> {
+    let id = text(container, "/HostConfig/NetworkMode").strip_prefix("container:");
+    id.filter(|_| !text(container, "/Pod").is_empty())
+}
+
+/// Returns the risks for what the generated files of `container`, whose root directory is `root`, would lose. The engine has
+/// generated them for `owner`, which is that container or its [infra container](infra_of).
+pub(crate) fn edits(container: &Value, owner: &Value, root: &Path) -> io::Result<Vec<Found>> {
     let read = |key: &str, path: &str| {
         let mut binds = json::mounts(container, "bind");
         match text(container, key).is_empty() || binds.any(|mount| mount["Destination"] == path) {
@@ -73,17 +80,10 @@ pub(crate) fn edits(container: &Value, root: &Path) -> io::Result<Vec<Found>> {
                 .map(Option::unwrap_or_default),
         }
     };
-    let (is_alone, mut edits) = (text(container, "/Pod").is_empty(), Vec::new());
-    // The entries of a pod name all its containers.
-    if is_alone {
-        let name = added_host(container, &read("/HostsPath", "/etc/hosts")?)?;
-        edits.extend(name.map(|name| format!("{name} in /etc/hosts")));
-    }
-    if is_alone || json::is_set(container, "/IsInfra") {
-        let setting =
-            added_resolver_setting(container, &read("/ResolvConfPath", "/etc/resolv.conf")?)?;
-        edits.extend(setting.map(|setting| format!("{setting} in /etc/resolv.conf")));
-    }
+    let name = added_host(container, owner, &read("/HostsPath", "/etc/hosts")?)?;
+    let setting = added_resolver_setting(owner, &read("/ResolvConfPath", "/etc/resolv.conf")?)?;
+    let mut edits = Vec::from_iter(name.map(|name| format!("{name} in /etc/hosts")));
+    edits.extend(setting.map(|setting| format!("{setting} in /etc/resolv.conf")));
     Ok(Vec::from_iter(
         edits
             .iter()
@@ -161,10 +161,10 @@ fn added_resolver_setting(container: &Value, file: &str) -> io::Result<Option<St
 }
 
 /// Returns a name in `hosts` that the engine of `container` does not generate. It may copy the entries of the host.
-fn added_host(container: &Value, hosts: &str) -> io::Result<Option<String>> {
+fn added_host(container: &Value, owner: &Value, hosts: &str) -> io::Result<Option<String>> {
     let of_host = read_of_host("/etc/hosts")?;
     let mut generated = Vec::from_iter(host_names(&of_host).flatten());
-    let added = json::list(container, "/HostConfig/ExtraHosts").iter();
+    let added = json::list(owner, "/HostConfig/ExtraHosts").iter();
     generated.extend(added.flat_map(|entry| text(entry, "").split([':', '=', ';'])));
     generated.extend([
         "localhost",
@@ -173,9 +173,13 @@ fn added_host(container: &Value, hosts: &str) -> io::Result<Option<String>> {
     ]);
     let is_generated = |name: &&str| generated.contains(name) || name.starts_with("ip6-");
     // The line of its own address also has its ID and its domain.
-    let own_names = ["/Name", "/Config/Hostname"].map(|key| text(container, key));
-    let lines =
-        host_names(hosts).filter(|names| !names.iter().any(|name| own_names.contains(name)));
+    let names_of = |inspected| ["/Name", "/Config/Hostname"].map(|key| text(inspected, key));
+    let own_names = [names_of(container), names_of(owner)].concat();
+    // Each member of a pod has a line with the pod's host name, or else with its own short ID.
+    let is_in_pod = !text(container, "/Pod").is_empty();
+    let is_id = |name: &str| name.len() == 12 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_own = |name: &&str| own_names.contains(name) || is_in_pod && is_id(name);
+    let lines = host_names(hosts).filter(|names| !names.iter().any(is_own));
     let name = lines.flatten().find(|name| !is_generated(name));
     Ok(name.map(str::to_owned))
 }
@@ -232,7 +236,7 @@ mod tests {
         let root = tempfile::tempdir()?;
         fs::create_dir(root.path().join("etc"))?;
         fs::write(root.path().join("etc").join(name), contents)?;
-        let risks = edits(container, root.path())?;
+        let risks = edits(container, container, root.path())?;
         assert!(risks
             .iter()
             .all(|risk| risk.obstacle.code == "hosts-edited"));
@@ -257,6 +261,26 @@ mod tests {
             let edits = edits_of(&container, "hosts", &[generated, edit].concat())?;
             assert_eq!(edits.concat(), expected);
         }
+        Ok(())
+    }
+
+    #[test]
+    fn the_entries_of_a_pod_are_those_of_its_infra_container() -> io::Result<()> {
+        let member = serde_json::json!({
+            "Pod": "0a",
+            "Config": { "Hostname": "inner" },
+            "HostConfig": { "NetworkMode": "container:0b" },
+        });
+        let infra = serde_json::json!({ "Name": "0a-infra", "HostConfig": { "ExtraHosts": ["far:10.1.2.3"] } });
+        assert_eq!((infra_of(&member), infra_of(&infra)), (Some("0b"), None));
+        let generated =
+            "10.1.2.3 far\n10.88.0.2 0a-infra\n127.0.0.1 inner box\n127.0.0.1 0123456789ab other\n";
+        assert_eq!(added_host(&member, &infra, generated)?, None);
+        let edited = [generated, "10.0.0.5 ledger"].concat();
+        assert_eq!(
+            added_host(&member, &infra, &edited)?.as_deref(),
+            Some("ledger")
+        );
         Ok(())
     }
 

@@ -115,15 +115,18 @@ pub fn candidates(
     {
         return Ok(None);
     }
-    let edits = |inspected: &Value| etc_files::edits(inspected, procfs::path::root(init).as_ref());
+    let edits = |inspected: &Value| {
+        let infra = etc_files::infra_of(inspected).map(|id| image.engine.foreground()?.inspect(id));
+        let infra = infra.transpose()?;
+        let owner = infra.as_ref().unwrap_or(inspected);
+        etc_files::edits(inspected, owner, procfs::path::root(init).as_ref())
+    };
     if !has_replicas(image) {
         let risks = match image.engine {
-            EngineKind::Rootless(_) if is_migration => {
-                edits(&image.engine.foreground()?.inspect(&image.id)?)?
-            }
+            EngineKind::Rootless(_) => edits(&image.engine.foreground()?.inspect(&image.id)?)?,
             _ => Vec::new(),
         };
-        return Ok(is_migration.then_some((binds, risks)));
+        return Ok((is_migration || !risks.is_empty()).then_some((binds, risks)));
     }
     setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
