@@ -17,6 +17,7 @@ use crate::processes::Processes;
 use crate::tree;
 use crate::tree::Tree;
 use bytesize::ByteSize;
+use pmig_core::obstacle::data::CHATTR_NEEDED;
 use pmig_core::obstacle::source::CHATTR_LOST;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_COPIED;
@@ -60,7 +61,7 @@ fn absorb(outer: &mut Claim, inner: Claim) {
     outer.item.seen_at.extend(inner.item.seen_at);
 }
 
-/// Returns notes on what a replica of `tree` lacks.
+/// Returns the findings on what a replica of `tree` lacks.
 fn omissions(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
     let reserved = tree.reserved.iter().filter(|path| !path.ends_with(HOLDER));
     let reserved = reserved.map(|path| {
@@ -70,10 +71,13 @@ fn omissions(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
             "names that begin with .pmig- are reserved",
         )
     });
-    let flagged = tree
-        .flagged
-        .iter()
-        .map(|(path, letters)| Found::at(&CHATTR_LOST, path, format!("+{letters}")));
+    let flagged = tree.flagged.iter().map(|(path, letters)| {
+        let obstacle = match pmig_sys::metadata::is_protective(letters) {
+            true => &CHATTR_NEEDED,
+            false => &CHATTR_LOST,
+        };
+        Found::at(obstacle, path, format!("+{letters}"))
+    });
     reserved.chain(flagged)
 }
 

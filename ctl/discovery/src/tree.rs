@@ -31,7 +31,7 @@ pub(crate) struct Tree {
     pub(crate) boundaries: Vec<PathBuf>,
     /// What pmig has staged or set aside there.
     pub(crate) reserved: Vec<PathBuf>,
-    /// The first directory with chattr flags that a replica lacks. Its new files inherit them.
+    /// The first directory with chattr flags that a replica lacks, preferably protective ones. Its new files inherit them.
     pub(crate) flagged: Option<(PathBuf, String)>,
 }
 
@@ -102,10 +102,18 @@ pub(crate) fn walk(
                 tree.bytes += inode.allocated;
             }
             tree.is_writable |= may_write(&inode);
-            if is_directory && tree.flagged.is_none() {
+            let worst = tree
+                .flagged
+                .as_ref()
+                .map(|(_, letters)| metadata::is_protective(letters));
+            if is_directory && worst != Some(true) {
                 let letters = existing(lost_flags(&host.reach(&path)), &path)?;
                 let letters = letters.filter(|letters| !letters.is_empty());
-                tree.flagged = letters.map(|letters| (path.clone(), letters));
+                if let Some(letters) =
+                    letters.filter(|letters| worst.is_none() || metadata::is_protective(letters))
+                {
+                    tree.flagged = Some((path.clone(), letters));
+                }
             }
             if is_directory {
                 existing(walk.enter(&entry), &path)?;

@@ -132,6 +132,11 @@ pub fn flags(file: impl AsFd) -> io::Result<IFlags> {
     }
 }
 
+/// Returns whether one of the [`letters`] makes writes durable, or puts them under a quota. The others only tune.
+pub fn is_protective(letters: &str) -> bool {
+    letters.contains(['D', 'S', 'j', 'P'])
+}
+
 /// Returns the letters by which chattr(1) knows those of the `flags` that are `wanted`.
 pub fn letters(flags: IFlags, wanted: &str) -> String {
     let all = [

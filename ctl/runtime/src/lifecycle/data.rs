@@ -15,6 +15,7 @@ use crate::container::volumes;
 use crate::engines::Dispatch;
 use crate::incus::pools;
 use crate::lxc::directory;
+use pmig_core::obstacle::data::CHATTR_NEEDED;
 use pmig_core::obstacle::destination::ROOT_ARCHIVED;
 use pmig_core::obstacle::source::MOUNT_REPLACED;
 use pmig_host::found::Found;
@@ -24,14 +25,17 @@ use pmig_host::workload::Network;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::metadata;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::setns;
+use pmig_sys::walk::Walk;
 use serde_json::Value;
 use std::fs;
 use std::io;
 use std::iter;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -50,6 +54,44 @@ pub fn archived_root(image: &ContainerImage) -> io::Result<Option<Found>> {
         && replicated_root(image).is_some()
         && !pools::are_plain()?;
     Ok(is_archived.then(|| Found::new(&ROOT_ARCHIVED, workload_name(image))))
+}
+
+/// Returns the risk that tar would drop protective chattr flags below `root`. It opens no file, which would break a lease.
+fn flags_lost_by_tar(root: &Path) -> io::Result<Option<Found>> {
+    let locking = (libc::STATX_ATTR_IMMUTABLE | libc::STATX_ATTR_APPEND) as u64;
+    let mut walk = Walk::new(root, root.as_os_str().as_encoded_bytes())?;
+    while let Some(entry) = walk.advance()? {
+        let Some(status) = entry.status().unless_gone()? else {
+            continue;
+        };
+        let path = path_of(&entry.path);
+        if status.attributes & locking != 0 {
+            return Ok(Some(Found::at(&CHATTR_NEEDED, path, "+i or +a")));
+        }
+        if status.kind() != libc::S_IFDIR {
+            continue;
+        }
+        let opened = fs::File::options()
+            .read(true)
+            .custom_flags(libc::O_DIRECTORY)
+            .open(path);
+        if let Some(directory) = opened.unless_gone()? {
+            let letters = metadata::letters(metadata::flags(directory)?, "DSj");
+            if !letters.is_empty() {
+                return Ok(Some(Found::at(&CHATTR_NEEDED, path, format!("+{letters}"))));
+            }
+            walk.enter(&entry).unless_gone()?;
+        }
+    }
+    Ok(None)
+}
+
+/// Returns what [`archive_root`] would cost the `workload` of this host.
+pub fn archive_risk(workload: &Workload) -> io::Result<Option<Found>> {
+    let root = workload.items.iter().find(|item| item.reason == ROOT_ROLE);
+    root.map_or(Ok(None), |root| {
+        setns::outside(|| flags_lost_by_tar(&root.path))
+    })
 }
 
 /// Leaves the root file system of an Incus container to tar, for a destination that takes no replica of it.
@@ -96,7 +138,8 @@ pub fn candidates(
             _ => return Ok(None),
         };
         if let Some(note) = archived_root(image)? {
-            return Ok(Some((binds, vec![note])));
+            let risk = setns::outside(|| flags_lost_by_tar(&path))?;
+            return Ok(Some((binds, iter::once(note).chain(risk).collect())));
         }
         let root = DataItem {
             path,
@@ -337,6 +380,28 @@ mod tests {
         fs::remove_dir_all(at("site"))?;
         assert!(will_provide(&items, Path::new(&at("link/page"))));
         assert!(!will_provide(&items, Path::new(&at("site2"))));
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn an_append_only_file_is_a_risk_for_tar() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let file = root.path().join("log/audit");
+        fs::create_dir(root.path().join("log"))?;
+        fs::write(&file, "")?;
+        assert_eq!(flags_lost_by_tar(root.path())?, None);
+        let chattr = |change| {
+            pmig_sys::command::run(&["chattr", change, &file.to_string_lossy()]).expect("changed")
+        };
+        chattr("+a");
+        let risk = flags_lost_by_tar(root.path());
+        chattr("-a");
+        let risk = risk?.expect("a risk");
+        assert_eq!(
+            (risk.obstacle.code, risk.path()),
+            ("chattr-needed", Some(&*file))
+        );
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 //! Finds the chattr flags that copies of files and directories lose.
 
 use crate::trees::select::watches_reads;
+use pmig_core::obstacle::data::CHATTR_NEEDED;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
@@ -22,7 +23,7 @@ use std::path::Path;
 /// A file with `+i` or `+a` is not copied at all.
 const LETTERS: &str = "ACDScdj";
 
-/// Returns a note if anything that may be copied has such flags. The caller must be in the tree's mount namespace.
+/// Returns a note or a risk if anything that may be copied has such flags. The caller must be in the tree's mount namespace.
 pub fn lost_flags(tree: &Tree) -> Option<Found> {
     let offered = tree.offered();
     let files = offered.iter().map(|offer| &offer.first.path);
@@ -37,21 +38,28 @@ pub fn lost_flags(tree: &Tree) -> Option<Found> {
         )
         .collect();
     let may_open = !paths.is_empty() && !watches_reads(tree);
+    let mut risk = None;
     let mut flagged = paths
         .into_iter()
         .map(|path| path_of(path))
         .filter_map(|path| {
             let text = match letters(path, may_open).unless_gone() {
+                Ok(Some(letters)) if metadata::is_protective(&letters) => {
+                    risk.get_or_insert_with(|| {
+                        Found::at(&CHATTR_NEEDED, path, format!("+{letters}"))
+                    });
+                    return None;
+                }
                 Ok(letters) => format!("+{}", letters.filter(|letters| !letters.is_empty())?),
                 Err(error) => format!("unreadable: {error}"),
             };
             Some(format!("{} ({text})", path.display()))
         });
-    let object = match (flagged.next()?, flagged.count()) {
-        (first, 0) => first,
-        (first, others) => format!("{first} and {others} more"),
-    };
-    Some(Found::new(&source::CHATTR_LOST, object))
+    let object = flagged.next().map(|first| match flagged.count() {
+        0 => first,
+        others => format!("{first} and {others} more"),
+    });
+    risk.or(object.map(|object| Found::new(&source::CHATTR_LOST, object)))
 }
 
 /// Unless it `may_open` the file, it sees only `c` and `d`, which statx reports with the same bits.
@@ -98,6 +106,16 @@ mod tests {
         assert_eq!(note.obstacle.code, "chattr-lost");
         assert_eq!(note.object, format!("{} (+Ad)", path.display()));
         assert_eq!(letters(path, false)?, "d");
+        match rustix::fs::ioctl_setflags(&file, metadata::flags(&file)? | IFlags::DIRSYNC) {
+            // tmpfs has no such flag.
+            Err(rustix::io::Errno::OPNOTSUPP) => return Ok(()),
+            set => set?,
+        }
+        let risk = lost_flags(&tree).expect("a risk");
+        assert_eq!(
+            (risk.obstacle.code, risk.path()),
+            ("chattr-needed", Some(path))
+        );
         Ok(())
     }
 }

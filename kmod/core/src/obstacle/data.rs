@@ -13,6 +13,9 @@ obstacles! {
     COPY_INCOMPLETE, Risk, Source, "F2", "copy-incomplete",
         "the copy of its directory would lack {object}",
         "remove that cause; for a mount point, add --copy-dir";
+    CHATTR_NEEDED, Risk, Source, "F2", "chattr-needed",
+        "a copy would lack the chattr flags of {object}, which protect or limit its data",
+        "clear them with chattr, and set them again on the copy";
     HOSTS_EDITED, Risk, Source, "O19", "hosts-edited",
         "the container would lose {object}, which its engine does not generate",
         "create it with --add-host, --dns, --dns-search or --dns-option instead";

@@ -278,7 +278,7 @@ obstacles! {
         "the destination lacks the container's image or root file system {object}, which is sent before the freeze",
         "pull an image there first, if that is faster";
     ROOT_ARCHIVED, Note, Destination, "O19", "root-archived",
-        "tar copies the root file system of {object}: the pause grows with its files, and they lose chattr flags",
+        "tar copies the root file system of {object}: the pause grows with its files",
         "use only dir pools in /var/lib/incus without project quotas, on both hosts";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
         "the engine on the destination already has a container or volume {object}",

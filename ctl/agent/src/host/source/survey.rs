@@ -29,6 +29,7 @@ use pmig_relay::program;
 use pmig_resources::codec::tree::TreeCodec;
 use pmig_resources::container;
 use pmig_resources::mounts::binds;
+use pmig_runtime::lifecycle::data::archive_risk;
 use pmig_runtime::lifecycle::data::archive_root;
 use pmig_runtime::lifecycle::exec;
 use pmig_state::admission::detached_helpers;
@@ -73,6 +74,9 @@ impl HostMachine {
             discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
         }
         if let Some(discovery) = discovery.as_mut().filter(|_| archives_root) {
+            let risk = archive_risk(&discovery.workload)
+                .map_err(pmig_proto::system_error("reading its chattr flags"))?;
+            discovery.found.extend(risk);
             archive_root(&mut discovery.workload, &mut discovery.found);
         }
         let mut frozen_limit = FROZEN_LIMITS.0;
