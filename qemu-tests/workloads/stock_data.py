@@ -442,7 +442,9 @@ def saved() -> None:
     with custom_unit(unit, f"StateDirectory={unit}", "ExecStart=/usr/bin/sleep infinity"):
         pid = main_pid(0, unit)
         run(0, f"echo kept >{data}/file")
-        assert "data-unsaved" in run(0, f"pmigctl --json checkpoint {unit}.service {checkpoint} && rm {checkpoint}")
+        code, text = ask("run", 0, f"pmigctl checkpoint {unit}.service {checkpoint}")
+        assert code != 0 and "data-diverges" in text, (code, text)
+        run(0, f"pmigctl checkpoint --accept data-diverges {unit}.service {checkpoint} && rm {checkpoint}")
         run(0, f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint} && touch {data}/other")
         code, text = ask("run", 0, f"pmigctl restore --detach {checkpoint}")
         assert code != 0 and "data-mixed" in text, (code, text)

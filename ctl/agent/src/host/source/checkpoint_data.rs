@@ -3,9 +3,11 @@
 
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
+use crate::plan::Goal;
 use crate::plan::Plan;
 use crate::survey::Survey;
 use bytesize::ByteSize;
+use pmig_core::obstacle::data::DATA_DIVERGES;
 use pmig_core::obstacle::data::HOSTS_EDITED;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
@@ -29,7 +31,7 @@ const DECIDE: &str =
     "list it in pmig.toml: under [copy-dirs] to save it, or under [leave-dirs] to leave it out";
 
 impl HostMachine {
-    /// Adds a note for each part of the data that is left out.
+    /// Adds a note or a risk for each part of the data that is left out.
     pub(crate) fn survey_listing_data(&self, plan: &Plan) -> Result<Survey, Failure> {
         let discovery = self.discover(plan);
         let mut survey = self.survey_until_stable(plan, false)?;
@@ -52,8 +54,16 @@ impl HostMachine {
             Ok(Some(Discovery {
                 workload, found, ..
             })) => {
+                // A restore compares a container's bind mounts, but not the closed files of a service.
+                let diverges = matches!(plan.goal, Goal::Checkpoint { stops: false, .. })
+                    && !workload.name.starts_with("container:");
+                let kind = if diverges {
+                    &DATA_DIVERGES
+                } else {
+                    &DATA_UNSAVED
+                };
                 let note = |item: &DataItem| {
-                    let mut note = Found::new(&DATA_UNSAVED, describe(item)).report();
+                    let mut note = Found::new(kind, describe(item)).report();
                     if item.is_file {
                         BACK_UP.clone_into(&mut note.hint);
                     }
