@@ -108,6 +108,11 @@ impl Removal {
             None => self.failure.take().map_or(Ok(()), Err),
         };
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
+        // Whichever step has failed, a boot must not start what remains.
+        let removed = removed.map_err(|cause| match self.kind.engine().forbid_restart(&self.id) {
+            Ok(()) => cause,
+            Err(error) => io::Error::other(format!("{cause}; it may restart: {error}")),
+        });
         let removed =
             removed.and_then(|()| fence::close(&*self.kind.engine(), self.fence.as_deref()));
         networks::release(self.kind.engine().networks(), &self.networks);
