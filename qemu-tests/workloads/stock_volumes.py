@@ -377,7 +377,8 @@ def root_file_system_is_kept(engine):
         shell(fill)
         run(0, "incus start box")
     if engine == "lxc":
-        assert "/srv/bound (a bind mount)" in run(0, f"{TOOL} checkpoint container:lxc/box /var/tmp/lxc.pmig 2>&1 && rm /var/tmp/lxc.pmig")
+        text = run(0, f"{TOOL} --json checkpoint container:lxc/box /var/tmp/lxc.pmig && rm /var/tmp/lxc.pmig")
+        assert "data-unsaved" in text and "/srv/bound (a bind mount)" in text, text
     # Only a replica has this flag.
     run(0, f"chattr +d {directory}/rootfs/file")
     moves(engine)
