@@ -238,8 +238,10 @@ mod tests {
 
     #[test]
     fn flags_for_data_need_a_workload() {
-        let mut tree = Tree::default();
-        tree.workload = Some(Workload::default());
+        let tree = Tree {
+            workload: Some(Workload::default()),
+            ..Tree::default()
+        };
         let survey = Survey {
             records: tree.to_records(),
             ..Survey::default()

@@ -41,11 +41,13 @@ pub(super) fn records(plan: &Plan) -> Vec<u8> {
         name: name_of(target),
         ..Member::default()
     });
-    let mut tree = Tree::default();
-    tree.workload = Some(Workload {
-        name: member.name.clone(),
-        group: group.collect(),
-        ..Workload::default()
-    });
+    let tree = Tree {
+        workload: Some(Workload {
+            name: member.name.clone(),
+            group: group.collect(),
+            ..Workload::default()
+        }),
+        ..Tree::default()
+    };
     tree.to_records()
 }
