@@ -13,6 +13,8 @@ use crate::fork_planner::model::Plan;
 use crate::fork_planner::model::COMMON;
 use crate::fork_planner::Planner;
 use pmig_host::error::VesselError;
+use pmig_host::unit_name;
+use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_wire::process::GROUP_OUTSIDE;
 use pmig_wire::process::SESSION_OUTSIDE;
@@ -62,6 +64,20 @@ pub fn nodes(tree: &Tree, late: &BTreeSet<usize>) -> Vec<Node> {
         session_space: space(zombie.session.get()),
     });
     alive.chain(ended).collect()
+}
+
+/// Returns the PID of the main process of a system service if it must be systemd's child in a new PID namespace, or else 0.
+pub fn outer_child(tree: &Tree) -> u32 {
+    let is_orphan = |image: &Image| tree.place_of(image.process.parent_pid.get()).is_none();
+    let service = tree.service().filter(|service| {
+        unit_name::split(&service.name).0.is_none()
+            && tree.place_of(1).is_none()
+            && tree.ties.of_job().is_none()
+            && tree
+                .place_of(service.main)
+                .is_some_and(|index| is_orphan(&tree.processes[index]))
+    });
+    service.map_or(0, |service| service.main)
 }
 
 /// Returns all PIDs, TIDs, SIDs and PGIDs of the tree that must be free on this host.

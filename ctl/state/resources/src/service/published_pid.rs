@@ -8,11 +8,9 @@ use crate::engine::prelude::*;
 use crate::threads;
 use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_host::paths::path_of;
-use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_image::data;
 use pmig_image::file_rules::runtime_file;
-use pmig_image::process::Image;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::status::Status;
@@ -22,27 +20,13 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Returns the PID of the main process of a system service if it must be systemd's child in a new PID namespace, or else 0.
-pub fn outer_child(tree: &Tree) -> u32 {
-    let is_orphan = |image: &Image| tree.place_of(image.process.parent_pid.get()).is_none();
-    let service = tree.service().filter(|service| {
-        unit_name::split(&service.name).0.is_none()
-            && tree.place_of(1).is_none()
-            && tree.ties.of_job().is_none()
-            && tree
-                .place_of(service.main)
-                .is_some_and(|index| is_orphan(&tree.processes[index]))
-    });
-    service.map_or(0, |service| service.main)
-}
-
 pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
     let has_host_pids = check.mode == CaptureMode::Running && tree.place_of(1).is_none();
     let Some(service) = tree.service().filter(|_| has_host_pids) else {
         return;
     };
     // Only an outer child keeps its host PID in a new namespace.
-    let mut needed = match outer_child(tree) {
+    let mut needed = match plan::outer_child(tree) {
         0 => plan::numbers(tree),
         main => [main].into(),
     };

@@ -13,7 +13,6 @@ use pmig_resources::engine::needs::Needs;
 use pmig_resources::namespaces::users::PreparedUserNamespace;
 use pmig_resources::registry;
 use pmig_resources::registry::stage;
-use pmig_resources::service::published_pid::outer_child;
 use pmig_resources::threads;
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::deadline::Deadline;
@@ -114,7 +113,7 @@ impl TreeRestorer {
                 pid_namespace: inside,
                 devpts: inside && !needs.ptys.is_empty(),
                 is_init: index_of_init(tree).is_some(),
-                outer_child: if inside { outer_child(tree) } else { 0 },
+                outer_child: if inside { plan::outer_child(tree) } else { 0 },
             };
             match spawn::spawn(slots, *address, own, needs.helper_pid, options) {
                 Ok(spawned) => {
@@ -188,7 +187,7 @@ impl TreeRestorer {
         if count(tree, &needs) + HELPERS > self.control.free_slots() {
             return Err(outgrown("its thread count has grown too much"));
         }
-        if self.own.pid_namespace && self.own.outer_child != outer_child(tree) {
+        if self.own.pid_namespace && self.own.outer_child != plan::outer_child(tree) {
             return Err(outgrown("its service has another main process"));
         }
         if self.own.pid_namespace && !self.own.devpts && !needs.ptys.is_empty() {
