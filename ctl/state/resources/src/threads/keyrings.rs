@@ -28,8 +28,9 @@ const INVOCATION_ID: &str = "invocation_id";
 /// How the names of Kerberos's keyrings begin. [`kerberos_risks`] knows who uses those.
 const KERBEROS: [&str; 2] = ["_krb", "_persistent."];
 
-/// The permission that every session keyring is created with, and that `add_key()` does not give (security/keys/process_keys.c).
-const KEY_USR_READ: u32 = 0x0002_0000;
+/// `KEY_POS_ALL | KEY_USR_READ`, which every session keyring is created with (security/keys/process_keys.c). `add_key()` does not
+/// give the second, and the kernel's own keyrings of fscrypt and AFS lack the first.
+const SESSION_PERMISSIONS: u32 = 0x3f02_0000;
 /// The name of a session keyring that was given none.
 const ANONYMOUS: &str = "_ses";
 
@@ -165,7 +166,7 @@ fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
         let name = name.strip_suffix(':').unwrap_or(name);
         let permissions = u32::from_str_radix(permissions, 16).map_err(io::Error::other)?;
         if user != owner
-            || (permissions & KEY_USR_READ == 0 && name != ANONYMOUS)
+            || (permissions & SESSION_PERMISSIONS != SESSION_PERMISSIONS && name != ANONYMOUS)
             || !holder.may_have(name)
         {
             continue;
