@@ -177,11 +177,9 @@ impl Save<'_> {
                 stops: self.request.stops,
             },
             protects_clients: !self.request.settings.severs,
-            checkpoint_data: match (self.request.with_data, self.is_periodic) {
-                (true, _) => CheckpointData::Saved,
-                // Nobody would read the notes.
-                (false, true) => CheckpointData::Ignored,
-                (false, false) => CheckpointData::Listed,
+            checkpoint_data: match self.request.with_data {
+                true => CheckpointData::Saved,
+                false => CheckpointData::Listed,
             },
             user: self.user.cloned(),
             ..Plan::new(request)

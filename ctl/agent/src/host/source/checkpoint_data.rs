@@ -49,14 +49,14 @@ impl HostMachine {
             .next()
             .map(|found| &found.workload);
         let binds = unclaimed_binds(workload, &survey)?;
+        let is_live = matches!(plan.goal, Goal::Checkpoint { stops: false, .. });
         let notes = match discovery {
             Ok(None) => Vec::new(),
             Ok(Some(Discovery {
                 workload, found, ..
             })) => {
                 // A restore compares a container's bind mounts, but not the closed files of a service.
-                let diverges = matches!(plan.goal, Goal::Checkpoint { stops: false, .. })
-                    && !workload.name.starts_with("container:");
+                let diverges = is_live && !workload.name.starts_with("container:");
                 let kind = if diverges {
                     &DATA_DIVERGES
                 } else {
@@ -72,9 +72,14 @@ impl HostMachine {
                 let unsaved = unsaved(&workload, &survey)?.into_iter().map(note);
                 unsaved.chain(of_kind(&found, &HOSTS_EDITED)).collect()
             }
-            // The checkpoint is the same without the list.
+            // It may have data.
             Err(failure) => {
-                vec![Found::new(&DATA_UNSAVED, format!("its directories ({failure})")).report()]
+                let kind = if is_live {
+                    &DATA_DIVERGES
+                } else {
+                    &DATA_UNSAVED
+                };
+                vec![Found::new(kind, format!("its directories ({failure})")).report()]
             }
         };
         survey.obstacles.extend(notes.into_iter().chain(binds));
