@@ -122,7 +122,7 @@ def retention() -> None:
     """One service is drained and another has moved, when their time is over and their host does not answer."""
     sleep = "ExecStart=/usr/bin/sleep infinity"
     for unit in ("due", "gone"):
-        Path(f"/etc/systemd/system/{unit}.service").write_text(f"[Service]\nStateDirectory={unit}\n{sleep}\n")
+        Path(f"/etc/systemd/system/{unit}.service").write_text(f"[Service]\nType=exec\nStateDirectory={unit}\n{sleep}\n")
     run(0, "systemctl daemon-reload && systemctl start due gone && touch /var/lib/{due,gone}/file")
     run(0, "pmigctl migrate gone.service node2")
     drain("due")
