@@ -222,16 +222,16 @@ fn conversation() -> impl Strategy<Value = Vec<u8>> {
     let body = prop_oneof![
         proptest::collection::vec(any::<u8>(), 0..64),
         Just(Vec::new()),
-        Just(postcard::to_stdvec(&hello(Purpose::Inspect)).expect("encoded")),
+        Just(postcard::to_vec(&hello(Purpose::Inspect)).expect("encoded")),
         Just(
-            postcard::to_stdvec(&hello(Purpose::Migrate(MigrationId::from_bytes([3; 16]))))
+            postcard::to_vec(&hello(Purpose::Migrate(MigrationId::from_bytes([3; 16]))))
                 .expect("encoded")
         ),
         Just(
-            postcard::to_stdvec(&hello(Purpose::Query(MigrationId::from_bytes([3; 16]))))
+            postcard::to_vec(&hello(Purpose::Query(MigrationId::from_bytes([3; 16]))))
                 .expect("encoded")
         ),
-        (0u64..200).prop_map(|length| postcard::to_stdvec(&(1u32, length, 0u64)).expect("encoded")),
+        (0u64..200).prop_map(|length| postcard::to_vec(&(1u32, length, 0u64)).expect("encoded")),
     ];
     let message = (kind, body, 0..20u8).prop_map(|(kind, body, damage)| {
         let mut bytes = MESSAGE_MAGIC.to_le_bytes().to_vec();

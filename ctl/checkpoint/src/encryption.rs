@@ -3,9 +3,10 @@
 
 use crate::error::ReadError;
 use crate::format;
-use age::x25519;
+use age::pq;
 use age::DecryptError;
 use age::Decryptor;
+use age::EncryptError;
 use age::Encryptor;
 use age::Identity;
 use age::IdentityFile;
@@ -21,10 +22,33 @@ use std::path::PathBuf;
 /// How an age file begins.
 const MAGIC: &[u8; 8] = b"age-encr";
 
-/// Parses a public key.
-pub fn recipient(text: &str) -> io::Result<x25519::Recipient> {
-    text.parse().map_err(|_| {
+/// Parses a public key, post-quantum or X25519.
+pub fn recipient(text: &str) -> io::Result<Box<dyn Recipient>> {
+    if let Ok(key) = text.parse::<pq::Recipient>() {
+        return Ok(Box::new(key));
+    }
+    #[expect(deprecated, reason = "Debian's age-keygen makes no other keys")]
+    let key = text.parse::<age::x25519::Recipient>();
+    key.map(|key| Box::new(key) as _).map_err(|_| {
         io::Error::other("not an age public key: `age-keygen` prints one, which begins with age1")
+    })
+}
+
+/// Fails unless one file can be encrypted to all `recipients`.
+pub fn check(recipients: &[String]) -> io::Result<()> {
+    encrypt(&mut io::empty(), io::sink(), recipients)
+}
+
+fn encryptor(recipients: &[String]) -> io::Result<Encryptor> {
+    let keys = recipients
+        .iter()
+        .map(|text| recipient(text))
+        .collect::<io::Result<Vec<_>>>()?;
+    Encryptor::with_recipients(keys.iter().map(Box::as_ref)).map_err(|error| match error {
+        EncryptError::IncompatibleRecipients { .. } => io::Error::other(
+            "an X25519 key would undo the protection of a post-quantum key (age1pq): give keys of one kind",
+        ),
+        error => io::Error::other(error),
     })
 }
 
@@ -34,12 +58,7 @@ pub fn encrypt(from: &mut impl Read, mut to: impl Write, recipients: &[String]) 
     if recipients.is_empty() {
         return io::copy(&mut from, &mut to).map(drop);
     }
-    let keys = recipients
-        .iter()
-        .map(|text| recipient(text))
-        .collect::<io::Result<Vec<_>>>()?;
-    let encryptor = Encryptor::with_recipients(keys.iter().map(|key| key as &dyn Recipient));
-    let mut to = encryptor.map_err(io::Error::other)?.wrap_output(to)?;
+    let mut to = encryptor(recipients)?.wrap_output(to)?;
     io::copy(&mut from, &mut to)?;
     to.finish().map(drop)
 }

@@ -233,25 +233,35 @@ fn a_missing_page_is_refused() {
 
 #[test]
 fn only_the_recipient_decrypts_and_only_the_whole_file() {
-    let keys = [(); 2].map(|()| age::x25519::Identity::generate());
-    let (plain, mut sealed) = (small().0, Vec::new());
-    encryption::encrypt(
-        &mut plain.as_slice(),
-        &mut sealed,
-        &[keys[0].to_public().to_string()],
-    )
-    .expect("encrypted");
+    #[expect(deprecated)]
+    let (classic, hybrid) = (
+        age::x25519::Identity::generate(),
+        age::pq::Identity::generate(),
+    );
+    let keys = [classic.to_string(), hybrid.to_string()];
+    let recipients = [
+        classic.to_public().to_string(),
+        hybrid.to_public().to_string(),
+    ];
+    let plain = small().0;
     let decrypt = |key: usize, bytes: &[u8]| {
         let (file, mut found) = (tempfile::NamedTempFile::new()?, Vec::new());
-        fs::write(&file, keys[key].to_string().expose_secret())?;
+        fs::write(&file, keys[key].expose_secret())?;
         encryption::decrypt(bytes, &mut found, &[file.path().to_owned()]).map(|()| found)
     };
-    assert_eq!(decrypt(0, &sealed).expect("decrypted"), plain);
-    assert!(matches!(decrypt(1, &sealed), Err(ReadError::Encrypted)));
-    assert!(matches!(
-        decrypt(0, &sealed[..sealed.len() - 1]),
-        Err(ReadError::Damaged(_))
-    ));
+    let mixed = encryption::check(&recipients).expect_err("refused");
+    assert!(mixed.to_string().ends_with("give keys of one kind"));
+    for (own, other) in [(0, 1), (1, 0)] {
+        let mut sealed = Vec::new();
+        encryption::encrypt(&mut plain.as_slice(), &mut sealed, &recipients[own..=own])
+            .expect("encrypted");
+        assert_eq!(decrypt(own, &sealed).expect("decrypted"), plain);
+        assert!(matches!(decrypt(other, &sealed), Err(ReadError::Encrypted)));
+        assert!(matches!(
+            decrypt(own, &sealed[..sealed.len() - 1]),
+            Err(ReadError::Damaged(_))
+        ));
+    }
 }
 
 #[test]

@@ -181,7 +181,7 @@ impl Trader {
             offer: self.local().offer,
         };
         self.outbox
-            .extend(postcard::to_stdvec(&packet).map(|bytes| (address, bytes)));
+            .extend(postcard::to_vec(&packet).map(|bytes| (address, bytes)));
     }
 
     fn send_swim(&mut self, packets: Vec<(NodeId, Vec<u8>)>) {

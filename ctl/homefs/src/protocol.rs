@@ -468,7 +468,7 @@ pub(crate) fn failure(error: &std::io::Error) -> Answer {
 
 pub(crate) fn send(stream: &mut Stream, id: u64, value: &impl Serialize, data: &[u8]) {
     // Only sequences of unknown length fail to encode.
-    let mut bytes = postcard::to_stdvec(&(id, value)).unwrap_or_default();
+    let mut bytes = postcard::to_vec(&(id, value)).unwrap_or_default();
     bytes.extend_from_slice(data);
     stream.send_with(&Message::File, &bytes);
 }

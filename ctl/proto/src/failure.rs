@@ -575,7 +575,7 @@ mod tests {
             ..Failure::new(FailureCode::Busy, "later")
         }
         .of_member("db.service");
-        let bytes = postcard::to_stdvec(&failure).expect("encoded");
+        let bytes = postcard::to_vec(&failure).expect("encoded");
         assert_eq!(postcard::from_bytes(&bytes), Ok(failure.clone()));
         let json = serde_json::to_string(&failure).expect("encoded");
         assert!(

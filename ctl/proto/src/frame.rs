@@ -121,7 +121,7 @@ impl From<&FrameError> for Failure {
 impl Frame {
     /// Encodes `body` as a message.
     pub fn of<T: Body>(body: &T) -> Result<Self, FrameError> {
-        let body = postcard::to_stdvec(body).map_err(|_| FrameError::Body(T::KIND))?;
+        let body = postcard::to_vec(body).map_err(|_| FrameError::Body(T::KIND))?;
         Ok(Self {
             kind: T::KIND,
             body,

@@ -78,7 +78,7 @@ impl Frame {
     /// Creates a frame whose body is `value` in postcard encoding, and then `tail`.
     pub(crate) fn new(kind: Kind, sequence: u64, value: &impl Serialize, tail: &[u8]) -> Self {
         // Only sequences of unknown length fail to encode.
-        let value = postcard::to_stdvec(value).unwrap_or_default();
+        let value = postcard::to_vec(value).unwrap_or_default();
         let length = value.len() + tail.len();
         let mut bytes = Vec::with_capacity(HEADER + length);
         bytes.extend([kind as u8, 0, 0, 0]);

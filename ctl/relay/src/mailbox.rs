@@ -161,7 +161,7 @@ pub fn send(
     files: &[BorrowedFd<'_>],
 ) -> io::Result<()> {
     let mut body = File::from(memory::memfd(c"pmig-mail", false)?);
-    body.write_all(&postcard::to_stdvec(value).map_err(io::Error::other)?)?;
+    body.write_all(&postcard::to_vec(value).map_err(io::Error::other)?)?;
     body.rewind()?;
     let all = [&[body.as_fd()], files].concat();
     let count = (all.len() as u32).to_le_bytes();

@@ -106,7 +106,7 @@ pub(crate) fn digest(attributes: &Attributes, flags: IFlags, key: &HashKey) -> i
         ..
     } = attributes;
     let compared = (uid, gid, mode, mtime, xattrs, flags);
-    Ok(key.digest(&postcard::to_stdvec(&compared).map_err(io::Error::other)?))
+    Ok(key.digest(&postcard::to_vec(&compared).map_err(io::Error::other)?))
 }
 
 pub(crate) fn restore(attributes: &Attributes, inode: &Inode) -> io::Result<()> {

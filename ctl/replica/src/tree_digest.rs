@@ -123,5 +123,5 @@ fn describe(path: &[u8], inode: Inode, map: &IdMap, limit: u64) -> io::Result<Ve
     }
     (attributes.atime, attributes.mtime) = Default::default();
     let contents = *contents.finalize().as_bytes();
-    postcard::to_stdvec(&(path, inode.kind()?, attributes, contents)).map_err(io::Error::other)
+    postcard::to_vec(&(path, inode.kind()?, attributes, contents)).map_err(io::Error::other)
 }

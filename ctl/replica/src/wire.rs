@@ -255,7 +255,7 @@ impl<'a> Channel<'a> {
     }
 
     pub(crate) fn send(&mut self, message: &impl Serialize, payload: &[u8]) -> Result<()> {
-        let message = postcard::to_stdvec(message).map_err(Error::protocol)?;
+        let message = postcard::to_vec(message).map_err(Error::protocol)?;
         self.count(message.len() + payload.len())?;
         for length in [message.len(), payload.len()] {
             self.output

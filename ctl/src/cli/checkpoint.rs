@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 fn parse_recipient(text: &str) -> io::Result<String> {
-    encryption::recipient(text.trim()).map(|key| key.to_string())
+    encryption::recipient(text.trim()).map(|_| text.trim().to_owned())
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {

@@ -21,6 +21,7 @@ use pmig_agent::api::checkpoint::CheckpointRequest;
 use pmig_agent::api::checkpoint::Place;
 use pmig_agent::api::checkpoint::Settings;
 use pmig_agent::client::Client;
+use pmig_checkpoint::encryption;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -46,6 +47,7 @@ pub(super) fn run(
     arguments: &CheckpointArgs,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
+    encryption::check(&arguments.recipients)?;
     let path = arguments.path.as_path();
     let is_series = arguments.every.is_some()
         || arguments.keep.is_some()

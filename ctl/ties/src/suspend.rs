@@ -68,7 +68,7 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     }
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
     let state = state.map_err(io::Error::other)?;
-    let bytes = postcard::to_stdvec(&(&state, trailer)).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(&(&state, trailer)).map_err(io::Error::other)?;
     let path = path(table, record);
     atomic_file::replace(&path, &bytes, 0o600, Durability::Contents)?;
     // It syncs the directory too.

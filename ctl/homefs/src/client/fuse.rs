@@ -18,6 +18,7 @@ use crate::client::replies::attributes;
 use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
 use crate::client::replies::time_of;
+use crate::client::replies::type_bits;
 use crate::client::state::Client;
 use crate::client::state::Notifier;
 use crate::client::state::Sender;
@@ -30,16 +31,19 @@ use crate::protocol::Outcome;
 use crate::protocol::Request as Call;
 use crate::protocol::MAX_DATA;
 use fuser::AccessFlags;
-use fuser::BsdFileFlags;
 use fuser::Config;
 use fuser::Errno;
+use fuser::FallocateFlags;
 use fuser::FileHandle;
+use fuser::FileType;
 use fuser::Filesystem;
 use fuser::INodeNo;
 use fuser::InitFlags;
 use fuser::IoctlFlags;
 use fuser::KernelConfig;
 use fuser::LockOwner;
+use fuser::LockType;
+use fuser::Mode;
 use fuser::OpenFlags;
 use fuser::Owner;
 use fuser::RenameFlags;
@@ -57,10 +61,12 @@ use fuser::ReplyWrite;
 use fuser::ReplyXattr;
 use fuser::Request;
 use fuser::RequestId;
+use fuser::SecurityContext;
 use fuser::Session;
 use fuser::SessionACL;
-use fuser::TimeOrNow;
+use fuser::SetAttr;
 use fuser::WriteFlags;
+use fuser::XattrFlags;
 use pmig_sys::file::HOMEFS_FLOCK;
 use pmig_sys::file::HOMEFS_LOCKS;
 use pmig_sys::file::HOMEFS_SYNCFS;
@@ -70,7 +76,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::thread;
-use std::time::SystemTime;
 
 /// Starts the thread that reads `device`, until its last mount is gone.
 pub(super) fn start(
@@ -90,6 +95,10 @@ pub(super) fn start(
     Ok(notifier)
 }
 
+fn bits(mode: Mode) -> u32 {
+    mode.bits().into()
+}
+
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let mut wanted = InitFlags::FUSE_POSIX_LOCKS
@@ -99,6 +108,9 @@ impl Filesystem for Requests {
             | InitFlags::FUSE_DONT_MASK
             | InitFlags::FUSE_AUTO_INVAL_DATA;
         wanted.set(InitFlags::FUSE_POSIX_ACL, self.1);
+        // With the first, direct writes could arrive out of order, and a short one would be `EIO`. The second asks us to clear
+        // the setgid bit, which the home node's kernel does.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_SETXATTR_EXT);
         let is_set = config.add_capabilities(wanted).is_ok()
             && config.set_max_write(MAX_DATA).is_ok()
             // The kernel stops reading ahead at three quarters of it.
@@ -148,27 +160,18 @@ impl Filesystem for Requests {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        wanted: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
+        let (size, atime, mtime) = (wanted.size, wanted.atime, wanted.mtime);
         // A truncation sets the times itself, also for a user who does not own the file.
         let has_times = size.is_none() && (atime.is_some() || mtime.is_some());
         let changes = Changes {
-            mode,
-            uid,
-            gid,
+            mode: wanted.mode.map(bits),
+            uid: wanted.uid,
+            gid: wanted.gid,
             size,
             times: has_times.then(|| [atime, mtime].map(time_of)),
         };
@@ -213,13 +216,16 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         _: u32,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.make_node(request, Entry::new(parent, name), (mode, umask), reply);
+        let modes = (type_bits(kind) | bits(mode), bits(umask));
+        self.make_node(request, Entry::new(parent, name), modes, reply);
     }
 
     fn mkdir(
@@ -227,15 +233,16 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         self.make_node(
             request,
             Entry::new(parent, name),
-            (libc::S_IFDIR | mode, umask),
+            (libc::S_IFDIR | bits(mode), bits(umask)),
             reply,
         );
     }
@@ -247,6 +254,7 @@ impl Filesystem for Requests {
         name: &OsStr,
         target: &Path,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let new = New::Symlink(target.as_os_str().as_bytes().to_vec());
@@ -311,17 +319,18 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         self.open_new(
             request,
             (parent, Some(name)),
-            (flags | libc::O_CREAT, mode, umask),
+            (flags.0 | libc::O_CREAT, bits(mode), bits(umask)),
             reply,
         );
     }
@@ -330,17 +339,18 @@ impl Filesystem for Requests {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         self.open_new(
             request,
             (parent, None),
-            (flags | libc::O_TMPFILE, mode, umask),
+            (flags.0 | libc::O_TMPFILE, bits(mode), bits(umask)),
             reply,
         );
     }
@@ -482,10 +492,11 @@ impl Filesystem for Requests {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let make = move |_: &mut Client| Some(Call::Allocate(handle.0, mode, offset, length));
+        let make =
+            move |_: &mut Client| Some(Call::Allocate(handle.0, mode.bits(), offset, length));
         self.call((request, &[]), reply, make, done);
     }
 
@@ -510,11 +521,12 @@ impl Filesystem for Requests {
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
-        self.change_xattr((request, value), (node, name), Some(flags), reply);
+        self.change_xattr((request, value), (node, name), Some(flags.bits()), reply);
     }
 
     fn removexattr(&self, request: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -529,13 +541,12 @@ impl Filesystem for Requests {
         owner: LockOwner,
         start: u64,
         last: u64,
-        kind: i32,
-        pid: u32,
+        kind: LockType,
         reply: ReplyLock,
     ) {
         let lock = Lock {
             action: LockAction::Test,
-            ..lock_of((handle, owner, pid), (start, last), kind, false)
+            ..lock_of((handle, owner, 0), (start, last), kind, false)
         };
         self.call(
             (request, &[]),
@@ -545,13 +556,13 @@ impl Filesystem for Requests {
                 // A PID of the home node means nothing here.
                 Outcome::Conflict(range) => {
                     let kind = if range.is_exclusive {
-                        libc::F_WRLCK
+                        LockType::Write
                     } else {
-                        libc::F_RDLCK
+                        LockType::Read
                     };
                     reply.locked(range.start, range.last, kind, 0);
                 }
-                _ => reply.locked(0, 0, libc::F_UNLCK, 0),
+                _ => reply.locked(0, 0, LockType::Unlock, 0),
             },
         );
     }
@@ -564,7 +575,7 @@ impl Filesystem for Requests {
         owner: LockOwner,
         start: u64,
         last: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         may_wait: bool,
         reply: ReplyEmpty,
@@ -582,7 +593,7 @@ impl Filesystem for Requests {
         _: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         may_wait: bool,
         reply: ReplyEmpty,
@@ -628,7 +639,7 @@ impl Filesystem for Requests {
                     .files
                     .get(&handle.0)
                     .is_some_and(|own| own.was_locked);
-                match postcard::to_stdvec(&was_locked.then_some(all)) {
+                match postcard::to_vec(&was_locked.then_some(all)) {
                     Ok(bytes) if bytes.len() <= size as usize => reply.ioctl(0, &bytes),
                     _ => reply.error(Errno::ENOLCK),
                 }

@@ -16,6 +16,7 @@ use crate::protocol::Request as Call;
 use fuser::Errno;
 use fuser::FileHandle;
 use fuser::LockOwner;
+use fuser::LockType;
 use fuser::ReplyEmpty;
 use fuser::ReplyIoctl;
 use fuser::Request;
@@ -83,9 +84,9 @@ impl Requests {
         reply: ReplyIoctl,
     ) {
         let kind = match how {
-            libc::LOCK_SH => libc::F_RDLCK,
-            libc::LOCK_EX => libc::F_WRLCK,
-            libc::LOCK_UN => libc::F_UNLCK,
+            libc::LOCK_SH => LockType::Read,
+            libc::LOCK_EX => LockType::Write,
+            libc::LOCK_UN => LockType::Unlock,
             _ => return reply.error(Errno::EINVAL),
         };
         let mut lock = Lock {
@@ -122,7 +123,7 @@ impl Requests {
 pub(super) fn lock_of(
     (handle, owner, pid): (FileHandle, LockOwner, u32),
     (start, last): (u64, u64),
-    kind: i32,
+    kind: LockType,
     may_wait: bool,
 ) -> Lock {
     Lock {
@@ -133,10 +134,10 @@ pub(super) fn lock_of(
         range: LockRange {
             start,
             last,
-            is_exclusive: kind == libc::F_WRLCK,
+            is_exclusive: kind == LockType::Write,
         },
         action: match (kind, may_wait) {
-            (libc::F_UNLCK, _) => LockAction::Unlock,
+            (LockType::Unlock, _) => LockAction::Unlock,
             (_, true) => LockAction::Wait,
             (_, false) => LockAction::Try,
         },

@@ -62,6 +62,19 @@ pub(super) fn file_type(mode: u32) -> FileType {
     }
 }
 
+/// The inverse of [`file_type`].
+pub(super) fn type_bits(kind: FileType) -> u32 {
+    match kind {
+        FileType::Directory => libc::S_IFDIR,
+        FileType::Symlink => libc::S_IFLNK,
+        FileType::NamedPipe => libc::S_IFIFO,
+        FileType::Socket => libc::S_IFSOCK,
+        FileType::CharDevice => libc::S_IFCHR,
+        FileType::BlockDevice => libc::S_IFBLK,
+        FileType::RegularFile => libc::S_IFREG,
+    }
+}
+
 /// Returns the attributes of a directory that can be mounted before the server is reached.
 pub(super) fn placeholder() -> Attributes {
     Attributes {

@@ -221,7 +221,7 @@ impl Server {
         let rights = self.grants.rights.job.clone();
         Ok(Suspended {
             user: self.grants.rights.user.clone(),
-            state: postcard::to_stdvec(&Saved::Fourth {
+            state: postcard::to_vec(&Saved::Fourth {
                 sessions,
                 store,
                 rights,

@@ -49,7 +49,7 @@ mod tests {
     fn parse(golden: &[u8]) -> Saved {
         let stored: Suspended = postcard::from_bytes(golden).expect("it parses");
         let saved: Saved = postcard::from_bytes(&stored.state).expect("it parses");
-        assert_eq!(postcard::to_stdvec(&saved).ok(), Some(stored.state));
+        assert_eq!(postcard::to_vec(&saved).ok(), Some(stored.state));
         saved
     }
 

@@ -213,7 +213,7 @@ fn requests_have_the_bytes_of_version_1() {
         Request::Write(1, Some(300)),
         Request::Locks(2),
     ];
-    let bytes = all.map(|one| postcard::to_stdvec(&one).expect("encoded"));
+    let bytes = all.map(|one| postcard::to_vec(&one).expect("encoded"));
     let golden: [&[u8]; 3] = [
         b"\x08\x01\0\0\x01a\x04\x80\x03\0\0",
         b"\x0b\x01\x01\xac\x02",
@@ -233,7 +233,7 @@ fn store_with_digest() -> (TempDir, Served) {
         &[0; 64],
     ]
     .concat();
-    assert_eq!(postcard::to_stdvec(&bases), Ok(golden));
+    assert_eq!(postcard::to_vec(&bases), Ok(golden));
     outcome(&mut store, 1, open("data", libc::O_RDWR));
     store.0.resume_bases(&bases).expect("resumed");
     (top, store)

@@ -67,6 +67,6 @@ fn a_server_that_cannot_resume_says_why() {
         .start(FilesSetup::Resumed(truncated), &[home])
         .expect_err("no state");
     child.wait().expect("ended");
-    let cause = postcard::Error::DeserializeUnexpectedEnd;
+    let cause = postcard::DecodeError::Pop(postcard::UnexpectedEnd);
     assert_eq!(error.to_string(), format!("it does not start: {cause}"));
 }

@@ -100,7 +100,7 @@ impl Envelopes {
         );
         Ok(Self {
             identity,
-            credential: postcard::to_stdvec(&credential).map_err(invalid(what))?,
+            credential: postcard::to_vec(&credential).map_err(invalid(what))?,
             key,
             list_number: list
                 .and_then(|(_, list)| list.crl_number()?.try_into().ok())
@@ -119,8 +119,8 @@ impl Envelopes {
     /// Returns the datagram for `payload`.
     pub fn seal(&self, payload: &[u8]) -> Result<Vec<u8>, TrustError> {
         let contents: Contents<'_> = (&self.credential, self.list_number, payload);
-        let mut datagram =
-            postcard::to_extend(&contents, MAGIC.to_vec()).map_err(invalid("a datagram"))?;
+        let mut datagram = MAGIC.to_vec();
+        postcard::to_extend(&contents, &mut datagram).map_err(invalid("a datagram"))?;
         datagram.extend(self.key.sign(&datagram).as_ref());
         Ok(datagram)
     }
@@ -216,7 +216,7 @@ mod tests {
             postcard::from_bytes(&other.credential)?,
             postcard::from_bytes(&foreign.credential)?,
         );
-        foreign.credential = postcard::to_stdvec(&(certificate, key, signature))?;
+        foreign.credential = postcard::to_vec(&(certificate, key, signature))?;
         assert!(
             own.open(&foreign.seal(b"offer")?).is_none(),
             "it lacks the member's key"

@@ -5,6 +5,7 @@ use crate::trust::invalid;
 use crate::trust::Trust;
 use crate::trust::TrustError;
 use hmac::Hmac;
+use hmac::KeyInit;
 use hmac::Mac;
 use pmig_proto::Schema;
 use serde::Deserialize;
@@ -93,7 +94,7 @@ impl Invitation {
         key.iter_mut()
             .zip(self.secret)
             .for_each(|(to, from)| *to = from);
-        let mut mac = <Hmac<Sha256> as Mac>::new(&key.into());
+        let mut mac = Hmac::<Sha256>::new(&key.into());
         for part in parts {
             mac.update(&(part.len() as u64).to_le_bytes());
             mac.update(part);

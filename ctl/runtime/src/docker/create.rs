@@ -120,7 +120,7 @@ pub(super) fn export(
         log,
     };
     Ok((
-        postcard::to_stdvec(&archive).map_err(io::Error::other)?,
+        postcard::to_vec(&archive).map_err(io::Error::other)?,
         sender,
     ))
 }
@@ -442,7 +442,7 @@ mod tests {
             "/../tests/checkpoints/0.4.0/docker.archive"
         ))?;
         let archive: Archive = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
-        assert_eq!(postcard::to_stdvec(&archive), Ok(bytes));
+        assert_eq!(postcard::to_vec(&archive), Ok(bytes));
         let new = request(&serde_json::from_str(&archive.container)?, "tiny", false)?;
         assert_eq!(new["HostConfig"]["Binds"], json!(["data:/data"]));
         Ok(())

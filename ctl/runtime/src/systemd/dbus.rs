@@ -3,8 +3,8 @@
 //! on hosts without one and late in a shutdown.
 //!
 //! zbus encodes and decodes the messages, but its `Connection` is not used: systemd sends with the well-known name
-//! `org.freedesktop.systemd1` (`bus_on_connection()`, src/core/dbus.c), and `Message::header` of zbus 5.19 panics
-//! unless the sender is a unique name. A plain socket also needs no threads, which would inherit their creator's
+//! `org.freedesktop.systemd1` (`bus_on_connection()`, src/core/dbus.c), and zbus takes only a unique
+//! name for a sender. A plain socket also needs no threads, which would inherit their creator's
 //! namespaces.
 
 use nix::poll::poll;
@@ -29,14 +29,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 use zbus::message;
-use zbus::zvariant::serialized::Context;
-use zbus::zvariant::serialized::Data;
-use zbus::zvariant::DynamicType;
-use zbus::zvariant::OwnedObjectPath;
-use zbus::zvariant::OwnedValue;
-use zbus::zvariant::Type;
-use zbus::zvariant::LE;
+use zbus::wire::serialized::Context;
+use zbus::wire::serialized::Data;
+use zbus::wire::LE;
+use zbus::DynamicType;
 use zbus::Message;
+use zbus::OwnedObjectPath;
+use zbus::OwnedVariant;
+use zbus::Type;
 
 /// Interface and object path of the manager.
 pub(super) const MANAGER: &str = "org.freedesktop.systemd1.Manager";
@@ -59,12 +59,12 @@ type Header<Fields> = (u8, u8, u8, u8, u32, u32, Fields);
 /// A received message.
 struct Received {
     kind: u8,
-    fields: Vec<(u8, OwnedValue)>,
+    fields: Vec<(u8, OwnedVariant)>,
     body: Vec<u8>,
 }
 
 impl Received {
-    fn field(&self, code: u8) -> Option<&OwnedValue> {
+    fn field(&self, code: u8) -> Option<&OwnedVariant> {
         let found = self.fields.iter().find(|field| field.0 == code);
         found.map(|(_, value)| value)
     }
@@ -76,7 +76,7 @@ impl Received {
 }
 
 pub(super) fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> {
-    let data = Data::new(bytes, Context::new_dbus(LE, 0));
+    let data = Data::new(bytes, Context::new(LE, 0));
     let (value, _) = data.deserialize().map_err(io::Error::other)?;
     Ok(value)
 }
@@ -163,9 +163,9 @@ impl Connection {
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<u32> {
         let call = Message::method_call(path, method)
-            .and_then(|call| call.destination("org.freedesktop.systemd1"))
-            .and_then(|call| call.interface(interface))
-            .and_then(|call| call.build(arguments))
+            .destination("org.freedesktop.systemd1")
+            .interface(interface)
+            .build(arguments)
             .map_err(io::Error::other)?;
         self.stream.write_all(call.data().bytes())?;
         Ok(call.primary_header().serial_num().get())
@@ -191,7 +191,7 @@ impl Connection {
         serial: u32,
         ends: fn(&Received) -> bool,
     ) -> io::Result<Option<Vec<u8>>> {
-        let serial = OwnedValue::from(serial);
+        let serial = OwnedVariant::from(serial);
         self.deadline = Deadline::after(TIMEOUT);
         loop {
             let reply = self.receive()?;
@@ -233,7 +233,7 @@ impl Connection {
     }
 
     /// Returns the properties of all interfaces of the object at `path`.
-    pub(super) fn properties(&mut self, path: &str) -> io::Result<HashMap<String, OwnedValue>> {
+    pub(super) fn properties(&mut self, path: &str) -> io::Result<HashMap<String, OwnedVariant>> {
         let method = (path, "org.freedesktop.DBus.Properties", "GetAll");
         decode(&self.exchange(method, &"")?)
     }
@@ -244,7 +244,7 @@ impl Connection {
         path: &str,
         interface: &str,
         name: &str,
-    ) -> io::Result<OwnedValue> {
+    ) -> io::Result<OwnedVariant> {
         let method = (path, "org.freedesktop.DBus.Properties", "Get");
         decode(&self.exchange(
             method,
@@ -264,7 +264,7 @@ impl Connection {
         bytes.resize(size, 0);
         self.read_exact(&mut bytes[FIXED_HEADER_SIZE..])?;
         let body = bytes.split_off(body_offset);
-        let (.., fields): Header<Vec<(u8, OwnedValue)>> = decode(&bytes)?;
+        let (.., fields): Header<Vec<(u8, OwnedVariant)>> = decode(&bytes)?;
         let received = Received { kind, fields, body };
         if received.is("JobRemoved") {
             let (_id, job, _unit, result): (u32, OwnedObjectPath, String, String) =
@@ -309,8 +309,8 @@ mod tests {
             "org.freedesktop.systemd1.Manager",
             "JobRemoved",
         )
-        .and_then(|signal| signal.sender(":rg.freedesktop.systemd1"))
-        .and_then(|signal| signal.build(&(7u32, job(7), "a.service", "failed")))
+        .sender(":rg.freedesktop.systemd1")
+        .build(&(7u32, job(7), "a.service", "failed"))
         .expect("a signal");
         let mut bytes = signal.data().bytes().to_vec();
         let colon = bytes.windows(3).position(|text| text == b":rg");
@@ -326,8 +326,7 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair().expect("sockets");
         let mut connection = Connection::new(ours);
         for is_active in [false, true, false] {
-            let signal = Message::signal(MANAGER_PATH, MANAGER, "Reloading");
-            let signal = signal.and_then(|signal| signal.build(&is_active));
+            let signal = Message::signal(MANAGER_PATH, MANAGER, "Reloading").build(&is_active);
             theirs
                 .write_all(signal.expect("a signal").data().bytes())
                 .expect("written");

@@ -18,11 +18,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Mutex;
-use zbus::blocking::Connection;
-use zbus::blocking::Proxy;
-use zbus::zvariant;
-use zbus::zvariant::OwnedObjectPath;
-use zbus::zvariant::Value;
+use zbus::Connection;
+use zbus::OwnedObjectPath;
+use zbus::Proxy;
+use zbus::Variant;
 
 /// logind makes it when it starts.
 const SESSIONS: &str = "/run/systemd/sessions";
@@ -38,7 +37,7 @@ type Created = (
     String,
     OwnedObjectPath,
     String,
-    zvariant::OwnedFd,
+    zbus::OwnedFd,
     u32,
     String,
     u32,
@@ -93,22 +92,31 @@ fn open(uid: u32) -> io::Result<()> {
     if !Path::new(SESSIONS).try_exists()? || has_session(uid)? {
         return Ok(());
     }
-    let bus = Connection::system().map_err(io::Error::other)?;
+    zbus::block_on(create_session(uid))
+}
+
+async fn create_session(uid: u32) -> io::Result<()> {
+    let bus = Connection::system().await.map_err(io::Error::other)?;
     let logind = Proxy::new(
         &bus,
         "org.freedesktop.login1",
         "/org/freedesktop/login1",
         "org.freedesktop.login1.Manager",
     )
+    .await
     .map_err(io::Error::other)?;
-    if !logind.get_property("RemoveIPC").map_err(io::Error::other)? {
+    if !logind
+        .get_property("RemoveIPC")
+        .await
+        .map_err(io::Error::other)?
+    {
         return Ok(());
     }
     let leader = Spawned::new(program::SESSION)?;
     // logind refuses a leader that is in a session, as an agent may be.
     scope::adopt_relay(leader.pid)?;
-    let create = |class: &str| {
-        let properties: &[(&str, Value<'_>)] = &[];
+    let create = async |class: &str| {
+        let properties: &[(&str, Variant<'_>)] = &[];
         let arguments = (
             uid,
             leader.pid,
@@ -125,10 +133,15 @@ fn open(uid: u32) -> io::Result<()> {
             "",
             properties,
         );
-        logind.call::<_, _, Created>("CreateSession", &arguments)
+        logind
+            .call::<_, _, Created>("CreateSession", &arguments)
+            .await
     };
     // The first starts no user manager, and needs systemd 256.
-    let created = create("background-light").or_else(|_| create("background"));
+    let created = match create("background-light").await {
+        Err(_) => create("background").await,
+        created => created,
+    };
     let fifo = created.map_err(io::Error::other)?.3;
     leader.set_up(&Setup::Session { uid }, &[fifo.into()])
 }

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::Weak;
 use std::time::Instant;
-use zbus::zvariant::DynamicType;
-use zbus::zvariant::OwnedObjectPath;
-use zbus::zvariant::Value;
+use zbus::DynamicType;
+use zbus::OwnedObjectPath;
+use zbus::Variant;
 
 /// GID of the group `nogroup`.
 pub(super) const NOGROUP: u32 = 65534;
@@ -29,7 +29,7 @@ const UNIT_NAMES: &str =
     ConsistsOf,TriggeredBy,OnSuccess,OnFailure";
 
 /// A unit property to set, by its D-Bus name.
-pub type Setting = (&'static str, Value<'static>);
+pub type Setting = (&'static str, Variant<'static>);
 
 /// An instance of systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,7 +153,7 @@ impl Manager {
     /// Returns one property of a unit, from an `interface` such as `Service`.
     pub(super) fn value<T>(self, name: &str, interface: &str, property: &str) -> io::Result<T>
     where
-        T: TryFrom<Value<'static>, Error = zbus::zvariant::Error>,
+        T: TryFrom<Variant<'static>, Error = zbus::Error>,
     {
         let value =
             self.talk(|own| own.property(&unit_path(self.local(name)), interface, property));
@@ -164,7 +164,8 @@ impl Manager {
     pub(super) fn environment(self) -> io::Result<Vec<String>> {
         let value =
             self.talk(|connection| connection.property(MANAGER_PATH, "Manager", "Environment"));
-        Vec::try_from(Value::from(value.map_err(failed("Environment"))?)).map_err(io::Error::other)
+        Vec::try_from(Variant::from(value.map_err(failed("Environment"))?))
+            .map_err(io::Error::other)
     }
 
     /// Starts a unit without those that it requires or wants, and waits for the job.
@@ -371,7 +372,7 @@ impl ExecCommand {
             .collect()
     }
 
-    fn list(value: Value<'_>) -> io::Result<Vec<Self>> {
+    fn list(value: Variant<'_>) -> io::Result<Vec<Self>> {
         type Entry = (
             String,
             Vec<String>,
@@ -566,15 +567,15 @@ fn unit_path(name: &str) -> String {
 }
 
 /// Formats the value of a property. Lists are separated by spaces.
-fn text(value: &Value<'_>) -> String {
+fn text(value: &Variant<'_>) -> String {
     match value {
-        Value::Str(string) => string.as_str().to_owned(),
-        Value::Bool(true) => "yes".to_owned(),
-        Value::Bool(false) => "no".to_owned(),
-        Value::U32(number) => number.to_string(),
-        Value::I32(number) => number.to_string(),
-        Value::U64(number) => number.to_string(),
-        Value::Array(list) => list.iter().map(text).collect::<Vec<_>>().join(" "),
+        Variant::Str(string) => string.as_str().to_owned(),
+        Variant::Bool(true) => "yes".to_owned(),
+        Variant::Bool(false) => "no".to_owned(),
+        Variant::U32(number) => number.to_string(),
+        Variant::I32(number) => number.to_string(),
+        Variant::U64(number) => number.to_string(),
+        Variant::Array(list) => list.iter().map(text).collect::<Vec<_>>().join(" "),
         other => other.to_string(),
     }
 }

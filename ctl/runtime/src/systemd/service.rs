@@ -38,7 +38,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
-use zbus::zvariant::OwnedObjectPath;
+use zbus::OwnedObjectPath;
 
 /// How long to wait for room in the queue of the notification socket.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(60);

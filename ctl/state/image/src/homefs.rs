@@ -165,8 +165,8 @@ impl HomefsImage {
     pub fn to_bytes(&self) -> Vec<u8> {
         // Only sequences of unknown length fail to encode.
         let bytes = match &self.view {
-            Some(view) => postcard::to_stdvec(&(self, view)),
-            None => postcard::to_stdvec(self),
+            Some(view) => postcard::to_vec(&(self, view)),
+            None => postcard::to_vec(self),
         };
         bytes.unwrap_or_default()
     }

@@ -347,7 +347,7 @@ pub(crate) fn encoded<T: Serialize + DeserializeOwned + Debug + PartialEq>(
     label: &str,
     value: T,
 ) -> String {
-    let bytes = postcard::to_stdvec(&value).expect("encoded");
+    let bytes = postcard::to_vec(&value).expect("encoded");
     assert_eq!(postcard::take_from_bytes(&bytes), Ok((value, &[][..])));
     format!("{label} {}", golden::hex(&bytes))
 }

@@ -90,7 +90,7 @@ pub(crate) fn entries(mut log: &File) -> io::Result<Vec<Note>> {
 
 /// Appends an entry. A single `write` keeps it atomic.
 pub(crate) fn write(mut notes: &File, note: &Note) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(note).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(note).map_err(io::Error::other)?;
     notes.write_all(&bytes)
 }
 

@@ -87,7 +87,7 @@ fn are_pages<'a>(mut ranges: impl Iterator<Item = &'a Range<u64>>) -> bool {
 impl Order {
     /// Sends the order. Returns the number of bytes.
     pub fn write(&self, to: &mut dyn Write) -> io::Result<u64> {
-        let body = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let body = postcard::to_vec(self).map_err(io::Error::other)?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
         let bytes = [&length.to_le_bytes(), body.as_slice()].concat();
         to.write_all(&bytes).map(|()| bytes.len() as u64)

@@ -51,7 +51,7 @@ struct Description {
 pub type Ask<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<Vec<u8>>;
 
 fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(io::Error::other)
+    postcard::to_vec(value).map_err(io::Error::other)
 }
 
 /// The source's side.

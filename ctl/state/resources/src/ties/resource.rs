@@ -223,7 +223,7 @@ fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<()
 }
 
 fn encode(tree: &Tree, out: &mut Buffer) {
-    let encoded = tree.ties.image.as_ref().map(postcard::to_stdvec);
+    let encoded = tree.ties.image.as_ref().map(postcard::to_vec);
     // Without its records the relayed files make the image invalid.
     let bytes = encoded.and_then(Result::ok).unwrap_or_default();
     let length = (bytes.len() as u32).into();
