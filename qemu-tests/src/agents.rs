@@ -333,18 +333,19 @@ impl Drop for Agents<'_> {
     fn drop(&mut self) {
         let all = 0..self.running.len();
         let all_run = all.clone().all(|index| self.running(index).is_some());
-        if all_run && self.reusable.load(Ordering::Relaxed) {
-            if let Some(idle) = self.cluster.idle_agents().as_mut() {
-                *idle = all.filter_map(|index| self.running(index).take()).collect();
-                return;
-            }
+        if all_run
+            && self.reusable.load(Ordering::Relaxed)
+            && let Some(idle) = self.cluster.idle_agents().as_mut()
+        {
+            *idle = all.filter_map(|index| self.running(index).take()).collect();
+            return;
         }
         for index in 0..self.running.len() {
             let agent = self.running(index).take();
-            if let Some(mut agent) = agent {
-                if let Ok(output) = agent.so_far() {
-                    self.keep_log(index, &output.clone());
-                }
+            if let Some(mut agent) = agent
+                && let Ok(output) = agent.so_far()
+            {
+                self.keep_log(index, &output.clone());
             }
         }
     }

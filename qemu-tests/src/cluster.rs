@@ -290,10 +290,10 @@ fn remove_orphans(directory: &Path) {
             continue;
         }
         // None: left running on purpose, or not made by a harness.
-        if let Ok(file) = File::open(path.join(OWNER)) {
-            if Flock::lock(file, FlockArg::LockExclusiveNonblock).is_ok() {
-                let _ = fs::remove_dir_all(&path);
-            }
+        if let Ok(file) = File::open(path.join(OWNER))
+            && Flock::lock(file, FlockArg::LockExclusiveNonblock).is_ok()
+        {
+            let _ = fs::remove_dir_all(&path);
         }
     }
 }

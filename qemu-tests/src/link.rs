@@ -211,10 +211,10 @@ fn receive(mut reader: UnixStream, shared: &Shared, stream: &Mutex<UnixStream>) 
                     | Reply::Kmsg { id, .. },
                 ) => *id,
             };
-            if let Item::Message(reply) = item {
-                if let Some(waiting) = shared.state().waiting.get(&id) {
-                    let _ = waiting.send(reply);
-                }
+            if let Item::Message(reply) = item
+                && let Some(waiting) = shared.state().waiting.get(&id)
+            {
+                let _ = waiting.send(reply);
             }
         }
     }

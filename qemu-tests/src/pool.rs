@@ -279,10 +279,11 @@ impl Worker {
         if case.spoils || self.ran.len() >= CASES_PER_SCAN {
             self.scan_for_leaks(|_| true);
         }
-        if let Some(cluster) = &self.cluster {
-            if *cluster.shape() == case.shape && !(case.fresh && self.used) {
-                return Ok(());
-            }
+        if let Some(cluster) = &self.cluster
+            && *cluster.shape() == case.shape
+            && !(case.fresh && self.used)
+        {
+            return Ok(());
         }
         // First the old one, to have its memory.
         self.retire(|_| true);

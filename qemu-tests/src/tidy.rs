@@ -20,10 +20,10 @@ pub(crate) fn with_log(outcome: Outcome, cluster: &Cluster) -> Outcome {
         if let Err(error) = guest.assert_clean_log() {
             complaints.push(format!("{error:#}"));
         }
-        if matches!(outcome, Outcome::Passed) {
-            if let Err(error) = ensure_nothing_frozen(guest) {
-                complaints.push(format!("{error:#}"));
-            }
+        if matches!(outcome, Outcome::Passed)
+            && let Err(error) = ensure_nothing_frozen(guest)
+        {
+            complaints.push(format!("{error:#}"));
         }
     }
     match (outcome, complaints.is_empty()) {

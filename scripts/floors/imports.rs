@@ -219,7 +219,7 @@ fn is_member(before: &[&str]) -> bool {
 
 /// Returns the path with which `tokens` begin.
 fn path_at(tokens: &[&str]) -> Segments {
-    let more = tokens[1..].chunks_exact(2);
+    let more = tokens[1..].as_chunks::<2>().0.iter();
     let more = more.take_while(|pair| pair[0] == "::" && is_word(pair[1]));
     let segments = [tokens[0]].into_iter().chain(more.map(|pair| pair[1]));
     segments.map(str::to_owned).collect()

@@ -361,7 +361,7 @@ impl History {
         Ok(self.readable_lines()?.fold(Totals::default(), add))
     }
 
-    fn readable_lines(&self) -> io::Result<impl Iterator<Item = Line>> {
+    fn readable_lines(&self) -> io::Result<impl Iterator<Item = Line> + use<>> {
         let report = |error: &UnreadableLine| tracing::warn!(%error, "skipping an unreadable line of the history");
         let lines = self.lines()?.into_iter();
         Ok(lines.filter_map(move |line| line.inspect_err(report).ok()))

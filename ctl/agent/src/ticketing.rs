@@ -77,10 +77,10 @@ pub(crate) fn with_ticket<T>(
         })
         .map_err(&failed)?;
     migrate(&plan).inspect_err(|failure| {
-        if failure.owner == Owner::SourceRunning {
-            if let Err(error) = tickets.remove(id) {
-                tracing::warn!(%error, "a recall will look for a job that has not left");
-            }
+        if failure.owner == Owner::SourceRunning
+            && let Err(error) = tickets.remove(id)
+        {
+            tracing::warn!(%error, "a recall will look for a job that has not left");
         }
     })
 }

@@ -83,7 +83,7 @@ impl Object {
 pub(crate) type Key = (Object, u64);
 
 /// Splits a range at the boundaries of windows.
-pub fn windows(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
+pub fn windows(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
     let Range { start, end } = *range;
     let starts = (start - start % WINDOW..end).step_by(WINDOW as usize);
     let parts = starts.map(move |own| own.max(start)..own.saturating_add(WINDOW).min(end));

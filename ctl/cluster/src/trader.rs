@@ -248,10 +248,10 @@ impl Trader {
             .filter(|address| !address.ip().is_unspecified() && is_missing(address))
             .collect();
         // All members together contact a missing address about as often as a few would.
-        if self.random.random_range(0..=self.peers() / 4) < missing.len() {
-            if let Some(address) = missing.into_iter().choose(&mut self.random) {
-                self.query(address);
-            }
+        if self.random.random_range(0..=self.peers() / 4) < missing.len()
+            && let Some(address) = missing.into_iter().choose(&mut self.random)
+        {
+            self.query(address);
         }
     }
 

@@ -48,7 +48,7 @@ impl Status {
     }
 
     /// Returns the packages that `package` recommends without an alternative.
-    pub(crate) fn recommended(&self, package: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn recommended(&self, package: &str) -> impl Iterator<Item = &str> + use<'_> {
         let entries = field(self.installed(package).unwrap_or_default(), "Recommends:").split(',');
         entries
             .filter(|entry| !entry.contains('|'))

@@ -147,10 +147,10 @@ pub(crate) fn socket(family: i32, kind: i32) -> io::Result<OwnedFd> {
 /// Fails with `ECONNREFUSED` if nobody has the address, for UDP too.
 pub(crate) fn connect(kind: i32, address: &Address) -> io::Result<OwnedFd> {
     let (socket, name) = open(kind, address)?;
-    if let (libc::SOCK_DGRAM, Address::Tcp(target)) = (kind, address) {
-        if !udp_sockets()?.values().any(|port| *port == target.port()) {
-            return Err(Errno::ECONNREFUSED.into());
-        }
+    if let (libc::SOCK_DGRAM, Address::Tcp(target)) = (kind, address)
+        && !udp_sockets()?.values().any(|port| *port == target.port())
+    {
+        return Err(Errno::ECONNREFUSED.into());
     }
     net::connect(socket.as_fd(), &name).map(|()| socket)
 }

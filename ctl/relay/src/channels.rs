@@ -61,7 +61,7 @@ impl Channels {
     }
 
     /// Removes all channels.
-    pub(crate) fn take(&mut self) -> impl Iterator<Item = Channel> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Channel> + use<> {
         std::mem::take(&mut self.set.all).into_values()
     }
 

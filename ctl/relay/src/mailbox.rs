@@ -343,12 +343,12 @@ impl Mailbox {
 
     /// Returns the next order and all its file descriptors.
     pub fn next_with_files(&self) -> Option<(Order, Vec<OwnedFd>)> {
-        if let Some(doorbell) = &self.doorbell {
-            if !wait(&[self.own.as_fd(), doorbell.either()], Duration::MAX).ok()? {
-                // The agent rings again.
-                let _ = doorbell.answer(self.agent_end.as_fd());
-                return None;
-            }
+        if let Some(doorbell) = &self.doorbell
+            && !wait(&[self.own.as_fd(), doorbell.either()], Duration::MAX).ok()?
+        {
+            // The agent rings again.
+            let _ = doorbell.answer(self.agent_end.as_fd());
+            return None;
         }
         receive(self.own.as_fd()).ok()
     }

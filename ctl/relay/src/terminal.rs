@@ -46,10 +46,11 @@ impl Channel {
             self.send_termios(termios, stream);
         }
         let size = terminal::window(self.fd.as_fd());
-        if let (Endpoint::Terminal { window, .. }, Ok(size)) = (&mut self.spec.endpoint, size) {
-            if std::mem::replace(window, size) != size && self.side == Side::Home {
-                self.tell(stream, Event::Window(size));
-            }
+        if let (Endpoint::Terminal { window, .. }, Ok(size)) = (&mut self.spec.endpoint, size)
+            && std::mem::replace(window, size) != size
+            && self.side == Side::Home
+        {
+            self.tell(stream, Event::Window(size));
         }
     }
 

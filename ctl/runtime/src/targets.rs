@@ -97,10 +97,10 @@ pub fn containers(name: &str) -> io::Result<Vec<(EngineKind, u32)>> {
         let each = kinds.map(|kind| Ok(kind.engine().init_of(name)?.map(|pid| (kind, pid))));
         each.filter_map(Result::transpose).collect()
     };
-    if let Some((engine, name)) = name.split_once('/') {
-        if let Some(kind) = engine_named(engine)? {
-            return find(&mut [kind].into_iter(), name);
-        }
+    if let Some((engine, name)) = name.split_once('/')
+        && let Some(kind) = engine_named(engine)?
+    {
+        return find(&mut [kind].into_iter(), name);
     }
     if !geteuid().is_root() {
         return find(

@@ -115,10 +115,10 @@ impl Progress {
             }
             bar.set_length(total);
             bar.set_position(done);
-        } else if !self.silent {
-            if let Some(line) = lock(&self.meter).line(Instant::now(), done, total) {
-                drop(writeln!(io::stderr(), "pmigctl: {}: {line}", self.name));
-            }
+        } else if !self.silent
+            && let Some(line) = lock(&self.meter).line(Instant::now(), done, total)
+        {
+            drop(writeln!(io::stderr(), "pmigctl: {}: {line}", self.name));
         }
     }
 

@@ -61,13 +61,12 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let journal = Journal::open(&arguments.state_dir)?;
     // Once per boot: later changes are the administrator's.
     let settled = context.socket.with_extension("addresses");
-    if !settled.exists() {
-        if let Err(error) = Workloads::new(&arguments.state_dir)
+    if !settled.exists()
+        && let Err(error) = Workloads::new(&arguments.state_dir)
             .settle_addresses()
             .and_then(|()| File::create(&settled))
-        {
-            tracing::error!(%error, "cannot settle the service addresses");
-        }
+    {
+        tracing::error!(%error, "cannot settle the service addresses");
     }
     // Start anyway: frozen processes may be waiting for an agent.
     if let Err(failure) = context.config.read() {
@@ -104,10 +103,10 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     undo::clean_up();
     agent.recover()?;
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
-    if trust().is_some_and(|trust| trust.exists()) {
-        if let Err(error) = ktls_keys::load_modules() {
-            tracing::warn!(%error, "cannot load kTLS ahead; each connection tries again");
-        }
+    if trust().is_some_and(|trust| trust.exists())
+        && let Err(error) = ktls_keys::load_modules()
+    {
+        tracing::warn!(%error, "cannot load kTLS ahead; each connection tries again");
     }
     let port = ClusterListener::new(arguments.listen, trust())
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;

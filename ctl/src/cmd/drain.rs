@@ -66,10 +66,10 @@ pub(super) fn run(
     arguments: &DrainArgs,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
-    if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
-        if nix::unistd::gethostname()? != node.as_str() {
-            return run_over_ssh(context, node);
-        }
+    if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here)
+        && nix::unistd::gethostname()? != node.as_str()
+    {
+        return run_over_ssh(context, node);
     }
     if arguments.here {
         thread::spawn(exit_on_disconnect);

@@ -23,13 +23,15 @@ pub(super) fn settle(target: &Target) -> anyhow::Result<Target> {
         let text = format!("your podman runs no container {name}");
         return Err(Failure::new(FailureCode::NoSuchProcess, text).into());
     }
-    if let [(engine, _)] = all[..] {
-        if engine.user().is_some() && geteuid().is_root() && !name.contains('/') {
-            eprintln!(
-                "pmigctl: root runs no container {name}, so this is container:{}/{name}",
-                engine.label()
-            );
-        }
+    if let [(engine, _)] = all[..]
+        && engine.user().is_some()
+        && geteuid().is_root()
+        && !name.contains('/')
+    {
+        eprintln!(
+            "pmigctl: root runs no container {name}, so this is container:{}/{name}",
+            engine.label()
+        );
     }
     if all.len() < 2 {
         return Ok(all

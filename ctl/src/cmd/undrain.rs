@@ -183,10 +183,10 @@ fn print_outcome(context: &Context) -> anyhow::Result<()> {
 
 /// After a kernel update, the likely reason for a missing agent is a missing module.
 fn with_cause(mut failure: Failure) -> Failure {
-    if failure.code == FailureCode::NoAgent {
-        if let Err(error) = doctor::module() {
-            failure.message = format!("nothing is recalled, because no agent can run: {error}; see `pmigctl doctor`, and recall again");
-        }
+    if failure.code == FailureCode::NoAgent
+        && let Err(error) = doctor::module()
+    {
+        failure.message = format!("nothing is recalled, because no agent can run: {error}; see `pmigctl doctor`, and recall again");
     }
     failure
 }

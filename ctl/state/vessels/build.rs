@@ -16,7 +16,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let output = PathBuf::from(env::var("OUT_DIR")?).join("vessel.elf");
     let status = Command::new(env::var("RUSTC")?)
         .args([
-            "--edition=2021",
+            "--edition=2024",
             "--crate-name=pmig_vessel",
             "--crate-type=bin",
         ])

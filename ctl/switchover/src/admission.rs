@@ -126,11 +126,12 @@ impl Workloads {
             let name = &earlier.workload.name;
             let is_related =
                 *name == workload.name || workload.group.iter().any(|member| member.name == *name);
-            if is_related && earlier.role == Role::Source {
-                if let Err(error) = self.recover(earlier.migration, earlier.role) {
-                    let object = format!("its paths (an earlier move is not finished: {error})");
-                    return Ok(vec![Found::new(&DATA_UNPLACEABLE, object)]);
-                }
+            if is_related
+                && earlier.role == Role::Source
+                && let Err(error) = self.recover(earlier.migration, earlier.role)
+            {
+                let object = format!("its paths (an earlier move is not finished: {error})");
+                return Ok(vec![Found::new(&DATA_UNPLACEABLE, object)]);
             }
         }
         setns::outside(|| Ok(self.admit(workload)?.1))

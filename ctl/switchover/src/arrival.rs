@@ -131,10 +131,10 @@ impl Workloads {
     pub(crate) fn install(&self, switchover: &mut Switchover) -> io::Result<()> {
         self.place(switchover, false)?;
         // The standby's drop-in makes systemd read the files of a unit that it knows.
-        if let Some(unit) = self.live_unit(&switchover.workload) {
-            if word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded" {
-                Manager::of(unit).reload()?.wait()?;
-            }
+        if let Some(unit) = self.live_unit(&switchover.workload)
+            && word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded"
+        {
+            Manager::of(unit).reload()?.wait()?;
         }
         Ok(())
     }

@@ -380,10 +380,10 @@ impl Workloads {
             return write(&self.record_of_logs(), &record);
         }
         for path in self.log_files(&record.created)?.values() {
-            if let Some(file) = open_log(path, OFlag::O_RDONLY)? {
-                if record.offset(&file)? == file.metadata()?.len() {
-                    disk::unlink(path)?;
-                }
+            if let Some(file) = open_log(path, OFlag::O_RDONLY)?
+                && record.offset(&file)? == file.metadata()?.len()
+            {
+                disk::unlink(path)?;
             }
         }
         for log in record.created.iter().rev().filter(|log| !log.is_file) {

@@ -34,9 +34,7 @@ pub fn read(serial: i32) -> io::Result<Vec<u8>> {
 /// Returns the serial numbers of the keys in a keyring.
 pub fn links(keyring: i32) -> io::Result<Vec<i32>> {
     let bytes = read(keyring)?;
-    let serials = bytes
-        .chunks_exact(4)
-        .filter_map(|serial| serial.try_into().ok());
+    let serials = bytes.as_chunks().0.iter().copied();
     Ok(serials.map(i32::from_ne_bytes).collect())
 }
 

@@ -216,11 +216,11 @@ pub fn events(mut supply: &File) -> io::Result<Vec<Event>> {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
         Err(error) => return Err(error),
     };
-    let messages = bytes.chunks_exact(MESSAGE).take(count / MESSAGE);
+    let messages = bytes.as_chunks().0.iter().take(count / MESSAGE);
     Ok(messages.filter_map(event).collect())
 }
 
-fn event(message: &[u8]) -> Option<Event> {
+fn event(message: &[u8; MESSAGE]) -> Option<Event> {
     let word = |offset: usize| {
         let bytes = message.get(offset..)?.first_chunk()?;
         Some(u64::from_ne_bytes(*bytes))

@@ -279,10 +279,10 @@ impl Deputy<'_> {
                 Ok(is_busy) => is_busy,
                 Err(ending) => return ending,
             };
-            if !is_busy || self.checked_at.elapsed() >= INTERVAL {
-                if let Err(ending) = self.check() {
-                    return ending;
-                }
+            if (!is_busy || self.checked_at.elapsed() >= INTERVAL)
+                && let Err(ending) = self.check()
+            {
+                return ending;
             }
         }
         self.forward_last().err().unwrap_or(Ending::AgentStops)

@@ -145,7 +145,7 @@ pub(super) fn drop_locks(table: &TieTable, migration: MigrationId) {
     }
 }
 
-fn started_by(table: &TieTable, migration: MigrationId) -> impl Iterator<Item = Record> {
+fn started_by(table: &TieTable, migration: MigrationId) -> impl Iterator<Item = Record> + use<> {
     let is_its = move |record: &Record| matches!(record.end, End::FileServer { started_by, .. } if started_by == migration);
     table.records().into_iter().filter(is_its)
 }

@@ -119,15 +119,15 @@ pub(super) fn restore_all(table: &TieTable) {
 fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> io::Result<()>) {
     let mut run = || -> io::Result<()> {
         for path in stored::list(table.directory(), REQUEST)? {
-            if let Some(request) = Request::load(&path)? {
-                if let Err(error) = work(&request, &path) {
-                    let text = format!(
-                        "the temporary files of UID {} ({}): {error}",
-                        request.user.uid,
-                        request.directory().display()
-                    );
-                    table.failures.report(request.migration, request.pid, &text);
-                }
+            if let Some(request) = Request::load(&path)?
+                && let Err(error) = work(&request, &path)
+            {
+                let text = format!(
+                    "the temporary files of UID {} ({}): {error}",
+                    request.user.uid,
+                    request.directory().display()
+                );
+                table.failures.report(request.migration, request.pid, &text);
             }
         }
         Ok(())

@@ -98,14 +98,13 @@ impl Gossip {
             if wait_readable(
                 self.socket.as_fd(),
                 interval.saturating_sub(sampled.elapsed()) + Duration::from_millis(1),
-            )? {
-                if let Ok((length, source)) = self.socket.recv_from(&mut buffer) {
-                    self.receive(
-                        agent,
-                        SocketAddr::new(source.ip().to_canonical(), source.port()),
-                        &buffer[..length],
-                    );
-                }
+            )? && let Ok((length, source)) = self.socket.recv_from(&mut buffer)
+            {
+                self.receive(
+                    agent,
+                    SocketAddr::new(source.ip().to_canonical(), source.port()),
+                    &buffer[..length],
+                );
             }
             if sampled.elapsed() >= interval {
                 let offer = self.sensor.sample(agent);
@@ -157,10 +156,11 @@ impl Gossip {
         };
         let is_new = cluster.trade(|trader| {
             // Of this host's addresses, the cluster gets the one that faces its first peer.
-            if trader.peers() == 0 && self.listen.ip().is_unspecified() {
-                if let Ok(own) = bind::source_for(source) {
-                    trader.set_address(SocketAddr::new(own.ip(), self.listen.port()));
-                }
+            if trader.peers() == 0
+                && self.listen.ip().is_unspecified()
+                && let Ok(own) = bind::source_for(source)
+            {
+                trader.set_address(SocketAddr::new(own.ip(), self.listen.port()));
             }
             // `undrain` is followed by a placement sooner than by the next sample.
             trader.measured.state = self.sensor.state(agent);

@@ -139,12 +139,11 @@ impl HostParked {
         plugged.map_err(failure(FailureCode::SystemError))?;
         placement::place_all(&mut self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
         // Processes that resume on the source have left no new stale copies.
-        if self.arrives {
-            if let Err(error) =
+        if self.arrives
+            && let Err(error) =
                 stale_copies::restore::record_stale_copies(self.pid, &self.undo_log.remnants)
-            {
-                tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
-            }
+        {
+            tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
         }
         let activated = self.ties.before_thaw();
         activated.map_err(pmig_proto::system_error("the record of the relay"))?;

@@ -114,10 +114,10 @@ fn send(
     let ticket = agent.cluster.residents.info(root, String::new()).ticket;
     let ticket = ticket.filter(|_| !is_dry);
     let migrated = agent.migrate_to_host(plan, &Cancel::new(), &|_| {})?;
-    if let Some((ticket, state)) = ticket.zip(agent.machine.state_directory()) {
-        if let Err(error) = Tickets::new(state).remove(ticket.id) {
-            tracing::warn!(%error, "cannot remove a used ticket");
-        }
+    if let Some((ticket, state)) = ticket.zip(agent.machine.state_directory())
+        && let Err(error) = Tickets::new(state).remove(ticket.id)
+    {
+        tracing::warn!(%error, "cannot remove a used ticket");
     }
     Ok(migrated)
 }

@@ -163,14 +163,12 @@ impl Search<'_> {
         if let Some(parent) = path
             .parent()
             .filter(|_| may_be_file && !is_configuration(path))
-        {
-            if self
+            && self
                 .host
                 .resolve(parent)?
                 .is_some_and(|parent| self.service.owns(&parent.metadata))
-            {
-                self.claim_common(parent, Sign::Named, reason)?;
-            }
+        {
+            self.claim_common(parent, Sign::Named, reason)?;
         }
         let Some(target) = target.filter(|target| classify(&target.path) != Class::Host) else {
             self.claims.extend(Claim::remote(self.host, path)?);

@@ -187,11 +187,11 @@ impl Nodes {
         own: &Attributes,
         identity: Identity,
     ) -> io::Result<()> {
-        if self.mount(identity.0).is_none() {
-            if let Some(remote) = Remote::of(file, None)? {
-                self.bind_remote(number, remote);
-                return Ok(());
-            }
+        if self.mount(identity.0).is_none()
+            && let Some(remote) = Remote::of(file, None)?
+        {
+            self.bind_remote(number, remote);
+            return Ok(());
         }
         let anchor = match self.handle_of(file, own, identity.0)? {
             Some(handle) => Anchor::Handle(handle),

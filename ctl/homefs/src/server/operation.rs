@@ -111,15 +111,15 @@ impl Operation {
             umask(Mode::empty());
         }
         let mut executed = self.run(store, grants, data);
-        if let Ok((effect, _)) = &mut executed.effect {
-            if let Effect::Done(Done::File(file)) = effect {
-                match Remote::of(file, device) {
-                    Ok(Some(remote)) => *effect = Effect::Remote(remote),
-                    Ok(None) => {}
-                    Err(error) => {
-                        executed.effect = Err(error);
-                        self.undo_open(store);
-                    }
+        if let Ok((effect, _)) = &mut executed.effect
+            && let Effect::Done(Done::File(file)) = effect
+        {
+            match Remote::of(file, device) {
+                Ok(Some(remote)) => *effect = Effect::Remote(remote),
+                Ok(None) => {}
+                Err(error) => {
+                    executed.effect = Err(error);
+                    self.undo_open(store);
                 }
             }
         }

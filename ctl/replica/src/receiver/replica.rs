@@ -161,15 +161,13 @@ impl Replica {
         payload: &[u8],
         account: Option<&Account>,
     ) -> Result<(), FileError> {
-        if let (
-            Request::Resize { .. } | Request::Write { .. } | Request::Punch { .. },
-            Some(inode),
-        ) = (request, &mut self.selected)
+        if let (Request::Resize { .. } | Request::Write { .. } | Request::Punch { .. }, Some(inode)) =
+            (request, &mut self.selected)
+            && inode.is_open
+            && !std::mem::replace(&mut self.is_writable, true)
         {
-            if inode.is_open && !std::mem::replace(&mut self.is_writable, true) {
-                // Another process's lease must not prolong the freeze.
-                inode.file = inode.reopen(OFlags::WRONLY | OFlags::NONBLOCK)?.into();
-            }
+            // Another process's lease must not prolong the freeze.
+            inode.file = inode.reopen(OFlags::WRONLY | OFlags::NONBLOCK)?.into();
         }
         let directory = &self.entered.1;
         match (request, &self.selected) {

@@ -31,7 +31,7 @@ impl Blocks {
         for (first, digests) in &self.groups {
             for (block, digest) in (*first..)
                 .zip(digests)
-                .filter(|(_, &digest)| digest != HOLE)
+                .filter(|&(_, &digest)| digest != HOLE)
             {
                 hasher.add(block, digest);
             }

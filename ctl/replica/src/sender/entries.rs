@@ -92,7 +92,7 @@ impl Tree {
             .entries(node)
             .into_iter()
             .flatten()
-            .filter(|(name, &child)| {
+            .filter(|&(name, &child)| {
                 !present.contains(&name[..]) && Some(child) != self.orphan_directory
             })
             .map(|(name, _)| name.to_vec())

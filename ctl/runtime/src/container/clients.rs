@@ -134,15 +134,14 @@ fn has_accepted(table: &str, sockets: &[PathBuf]) -> bool {
     for line in table.lines() {
         if let [_, local, _, state, _, _, _, _, _, inode, ..] =
             line.split_ascii_whitespace().collect::<Vec<_>>()[..]
+            && sockets.contains(&PathBuf::from(format!("socket:[{inode}]")))
         {
-            if sockets.contains(&PathBuf::from(format!("socket:[{inode}]"))) {
-                let ports = if state == LISTEN {
-                    &mut listening
-                } else {
-                    &mut connected
-                };
-                ports.push(local.rsplit(':').next());
-            }
+            let ports = if state == LISTEN {
+                &mut listening
+            } else {
+                &mut connected
+            };
+            ports.push(local.rsplit(':').next());
         }
     }
     connected.iter().any(|port| listening.contains(port))

@@ -31,7 +31,7 @@ pub(crate) fn list<'a>(of: &'a Value, path: &str) -> &'a [Value] {
 pub(crate) fn members<'a>(
     of: &'a Value,
     path: &str,
-) -> impl Iterator<Item = (&'a String, &'a Value)> {
+) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
     of.pointer(path)
         .and_then(Value::as_object)
         .into_iter()

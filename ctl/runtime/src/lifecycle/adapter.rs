@@ -82,16 +82,14 @@ impl Runtime for Containers {
         if let Some(name) = own
             .and_then(|one| one.unit.as_ref())
             .filter(|_| container_unit(job).is_none())
-        {
-            if restore::directories(name)
+            && restore::directories(name)
                 .map_err(failed(FailureCode::SystemError))?
                 .is_none()
-            {
-                return Ok(Some(Found::new(
-                    &destination::CONTAINER_TOOL,
-                    format!("the service {name} is missing or active"),
-                )));
-            }
+        {
+            return Ok(Some(Found::new(
+                &destination::CONTAINER_TOOL,
+                format!("the service {name} is missing or active"),
+            )));
         }
         Ok(own.cloned().and_then(|mut image| {
             let items = job.workload.map_or(&[][..], |workload| &workload.items);

@@ -151,12 +151,10 @@ fn invoker(pid: u32, invocations: &Path) -> io::Result<Option<String>> {
             .file_name()
             .to_string_lossy()
             .strip_prefix("invocation:")
+            && name.ends_with(".service")
+            && fs::read_link(entry.path()).unless_gone()?.as_deref() == Some(path_of(id))
         {
-            if name.ends_with(".service")
-                && fs::read_link(entry.path()).unless_gone()?.as_deref() == Some(path_of(id))
-            {
-                return Ok(Some(name.to_owned()));
-            }
+            return Ok(Some(name.to_owned()));
         }
     }
     Ok(None)

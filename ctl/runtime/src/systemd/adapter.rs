@@ -48,7 +48,7 @@ fn failed(error: io::Error) -> Failure {
 }
 
 /// Returns the paths of the unit files and drop-ins among the job's data.
-fn unit_files<'a>(job: &Job<'a>) -> impl Iterator<Item = &'a PathBuf> {
+fn unit_files<'a>(job: &Job<'a>) -> impl Iterator<Item = &'a PathBuf> + use<'a> {
     let items = job
         .workload
         .into_iter()
@@ -376,13 +376,13 @@ impl Guard for Option<ServiceDeparture> {
     }
 
     fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
-        if let Some(UnitImage { own, .. }) = job.service.and_then(|service| service.unit.as_ref()) {
-            if UnitFiles::read(&own.name, &own.aliases)? != *own {
-                return Err(io::Error::other(format!(
-                    "the settings of {} have changed meanwhile: try again",
-                    own.name
-                )));
-            }
+        if let Some(UnitImage { own, .. }) = job.service.and_then(|service| service.unit.as_ref())
+            && UnitFiles::read(&own.name, &own.aliases)? != *own
+        {
+            return Err(io::Error::other(format!(
+                "the settings of {} have changed meanwhile: try again",
+                own.name
+            )));
         }
         if let Some(departure) = self {
             entries.units.lacks_triggers = !with_one_connection(|| {

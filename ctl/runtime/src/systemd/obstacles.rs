@@ -211,10 +211,8 @@ pub(super) fn difference(
             return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
         }
     }
-    if !is_returning {
-        if let Some(difference) = unit.inputs.difference(&unit.own, workload)? {
-            return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
-        }
+    if !is_returning && let Some(difference) = unit.inputs.difference(&unit.own, workload)? {
+        return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
     }
     let unmet = conditions::unmet(Manager::of(name), &unit.conditions, &workload.items)?;
     Ok(unmet.map(|unmet| Found::new(&SERVICE_CONDITION, format!("{name} ({unmet})"))))

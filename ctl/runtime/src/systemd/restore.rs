@@ -162,12 +162,12 @@ pub(crate) fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
     let found = properties(Some(name), "ControlGroup")?;
     let path = found.get("ControlGroup").filter(|path| !path.is_empty());
     // A user's manager may name any path.
-    if let Some((path, uid)) = path.zip(unit_name::split(name).0) {
-        if path.contains("/..") || !is_below(path, &unit_name::manager_cgroup(uid)) {
-            return Err(io::Error::other(format!(
-                "{name} is outside its manager's cgroup"
-            )));
-        }
+    if let Some((path, uid)) = path.zip(unit_name::split(name).0)
+        && (path.contains("/..") || !is_below(path, &unit_name::manager_cgroup(uid)))
+    {
+        return Err(io::Error::other(format!(
+            "{name} is outside its manager's cgroup"
+        )));
     }
     Ok(path.map(|path| Path::new(CGROUPS).join(path.trim_start_matches('/'))))
 }
@@ -430,10 +430,10 @@ pub(super) fn take_over_frozen(name: &str, main: u32) -> io::Result<()> {
 /// Finishes [`take_over_frozen`] after the thaw, or makes up for it. If `main` has already exited, the placeholder dies in its stead.
 pub(super) fn take_over(name: &str, main: u32) {
     let _guard = ServiceLock::new(name);
-    if Manager::of(name) != Manager::System {
-        if let Err(error) = DropIn::named(name, ARRIVED).store("") {
-            tracing::error!(%error, service = name, "if it is disabled, it will leave without its unit");
-        }
+    if Manager::of(name) != Manager::System
+        && let Err(error) = DropIn::named(name, ARRIVED).store("")
+    {
+        tracing::error!(%error, service = name, "if it is disabled, it will leave without its unit");
     }
     if DropIn::of(name).is_absent() {
         watchdog::resume(name);
@@ -457,10 +457,10 @@ fn set_main(name: &str, main: u32) -> bool {
         }
         told = tell();
     }
-    if is_alive() {
-        if let Err(error) = write_pid_file(name, main) {
-            tracing::warn!(%error, service = name, "cannot write the PID file of a service");
-        }
+    if is_alive()
+        && let Err(error) = write_pid_file(name, main)
+    {
+        tracing::warn!(%error, service = name, "cannot write the PID file of a service");
     }
     true
 }

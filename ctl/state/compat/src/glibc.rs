@@ -43,7 +43,10 @@ pub(super) fn is_named(tree: &Tree, mapping: &Vma, names: &[&str]) -> bool {
 
 /// Returns the address of the process's interpreter, if it has one.
 pub(super) fn interpreter(image: &Image) -> Option<u64> {
-    let (key, mut entries) = (libc::AT_BASE.to_le_bytes(), image.auxv.chunks_exact(16));
+    let (key, mut entries) = (
+        libc::AT_BASE.to_le_bytes(),
+        image.auxv.as_chunks::<16>().0.iter(),
+    );
     let base = entries.find_map(|entry| entry.strip_prefix(&key)?.first_chunk())?;
     Some(u64::from_le_bytes(*base)).filter(|base| *base != 0)
 }
@@ -156,7 +159,7 @@ impl CpuFeatures {
     /// Finds the structure in the bytes before the size word of a trampoline.
     pub(super) fn find(before: &[u8]) -> Option<Self> {
         const SSE2: u32 = 1 << 26;
-        let words = before.chunks_exact(4).filter_map(|word| word.first_chunk());
+        let words = before.as_chunks().0.iter();
         let words: Vec<u32> = words.map(|word| u32::from_le_bytes(*word)).collect();
         // The header and the three words after the leaves are as long as a leaf.
         let lengths = (8..=words.len() / LEAF_WORDS).map(|count| count * LEAF_WORDS);

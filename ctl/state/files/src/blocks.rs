@@ -107,15 +107,13 @@ impl BlockRequest {
             let want = wants.entry(id).or_default();
             want.file = id;
             want.has_first_copy = blocks.flags.get() & BLOCKS_FIRST_COPY != 0;
-            let digests = tail.chunks_exact(DIGEST);
-            if !digests.remainder().is_empty() {
+            let (digests, rest) = tail.as_chunks::<DIGEST>();
+            if !rest.is_empty() {
                 let damaged = DecodeError::Size(Kind::Blocks as u16);
                 return Err(ImageError::Decode(damaged));
             }
             for (number, digest) in (blocks.first.get()..MAX_BLOCKS).zip(digests) {
-                if let Ok(digest) = digest.try_into() {
-                    want.blocks.insert(number, digest);
-                }
+                want.blocks.insert(number, *digest);
             }
             if wants.len() > MAX_FILES {
                 return Err(ImageError::TooMany(Kind::Blocks));

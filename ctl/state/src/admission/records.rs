@@ -104,10 +104,10 @@ fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> V
                 }
                 (None, None) => Found::process(obstacle),
             };
-            if let Object::Descriptor { file, .. } | Object::File { file } = object {
-                if let Some(cause) = socket_causes::find(records, obstacle, file) {
-                    finding.message = format!("{} is a socket with {cause}", finding.object);
-                }
+            if let Object::Descriptor { file, .. } | Object::File { file } = object
+                && let Some(cause) = socket_causes::find(records, obstacle, file)
+            {
+                finding.message = format!("{} is a socket with {cause}", finding.object);
             }
             found.push(finding);
         },

@@ -114,7 +114,7 @@ pub fn exit(status: u64) -> ! {
     }
 }
 
-extern "C" {
+unsafe extern "C" {
     /// Creates a thread that starts in `pmig_thread` with `slot`.
     ///
     /// # Safety
@@ -164,7 +164,7 @@ global_asm!(
 /// # Safety
 ///
 /// As in C.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut u8 {
     // SAFETY: the caller vouches for both ranges; the direction flag is clear by the ABI.
     unsafe {
@@ -176,7 +176,7 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut 
 /// # Safety
 ///
 /// As in C.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C" fn memset(to: *mut u8, byte: i32, count: usize) -> *mut u8 {
     // SAFETY: the caller vouches for the range; the direction flag is clear by the ABI.
     unsafe {

@@ -330,7 +330,9 @@ impl Control {
             .split_at_checked(list.len() * ENTRY_SIZE)
             .unwrap_or_default();
         let results = entries
-            .chunks_exact(ENTRY_SIZE)
+            .as_chunks::<ENTRY_SIZE>()
+            .0
+            .iter()
             .filter_map(|entry| entry.last_chunk::<8>())
             .map(|result| i64::from_le_bytes(*result))
             .collect();

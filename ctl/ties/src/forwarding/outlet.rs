@@ -111,10 +111,11 @@ pub(super) fn serve_on(host: &Arc<Host>) {
                 INTERVAL
             });
         }
-        if !forwardings.outlets().is_empty() && is_shutting_down() {
-            if let Err(error) = forwardings.note_shutdown() {
-                tracing::warn!(%error, "the next boot will report this shutdown as a relay failure");
-            }
+        if !forwardings.outlets().is_empty()
+            && is_shutting_down()
+            && let Err(error) = forwardings.note_shutdown()
+        {
+            tracing::warn!(%error, "the next boot will report this shutdown as a relay failure");
         }
     });
 }
@@ -283,13 +284,13 @@ impl Dispatcher {
         if let Some((_, ended)) = self
             .forwarder
             .take_if(|(_, forwarder)| forwarder.wait(Duration::ZERO))
+            && !ended.has_finished()
+            && !is_shutting_down()
         {
-            if !ended.has_finished() && !is_shutting_down() {
-                self.record.report(
-                    &self.host.table.failures,
-                    "the forwarder has crashed, and its connections have ended",
-                );
-            }
+            self.record.report(
+                &self.host.table.failures,
+                "the forwarder has crashed, and its connections have ended",
+            );
         }
         let session = lock(&self.outlet).record.session.clone();
         let Some(Session { id, forwarder }) = session.filter(|_| self.forwarder.is_none()) else {

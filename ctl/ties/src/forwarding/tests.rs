@@ -126,7 +126,7 @@ fn connector(
     root: &Path,
     table: &Arc<TieTable>,
     is_ended: &Arc<AtomicBool>,
-) -> impl Fn() -> io::Result<Box<dyn Connection>> {
+) -> impl Fn() -> io::Result<Box<dyn Connection>> + use<> {
     let new = (
         table.clone(),
         Workloads::new(&root.join("new")),
@@ -160,9 +160,9 @@ struct Agents {
 
 impl Agents {
     fn start(root: &Path) -> io::Result<Self> {
-        // Cargo puts the program one directory above the tests.
+        // Cargo puts the program into PROFILE, and the tests into PROFILE/build/PACKAGE/HASH/out.
         match std::os::unix::fs::symlink(
-            "../pmig-relay",
+            "../../../../pmig-relay",
             std::env::current_exe()?.with_file_name("pmig-relay"),
         ) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}

@@ -50,13 +50,13 @@ pub(crate) fn after_thaw(table: &TieTable, (migration, role): Key) {
         return table.forwardings.remove_outlet(migration);
     }
     end_loans(table, migration, Outlet::give_up_ports);
-    if let Some(inlet) = table.forwardings.inlet(migration) {
-        if let Err(error) = table.forwardings.save_inlet(Inlet {
+    if let Some(inlet) = table.forwardings.inlet(migration)
+        && let Err(error) = table.forwardings.save_inlet(Inlet {
             is_active: true,
             ..inlet.clone()
-        }) {
-            inlet::report(table, &inlet, &error.to_string());
-        }
+        })
+    {
+        inlet::report(table, &inlet, &error.to_string());
     }
 }
 
@@ -71,13 +71,13 @@ pub(crate) fn before_kill(table: &TieTable, (migration, role): Key) {
     };
     let mut outlet = lock(&outlet);
     let is_first_attempt = outlet.taken.is_empty() && outlet.listeners.is_empty();
-    if let Some(plan) = outlet.record.plan.clone().filter(|_| is_first_attempt) {
-        if let Err(error) = take_sockets(table, &mut outlet, plan) {
-            outlet.record.report(
-                &table.failures,
-                format!("cannot take over its sockets: {error}"),
-            );
-        }
+    if let Some(plan) = outlet.record.plan.clone().filter(|_| is_first_attempt)
+        && let Err(error) = take_sockets(table, &mut outlet, plan)
+    {
+        outlet.record.report(
+            &table.failures,
+            format!("cannot take over its sockets: {error}"),
+        );
     }
 }
 
@@ -142,14 +142,13 @@ pub(crate) fn after_kill(table: &TieTable, (migration, role): Key) {
         .plan
         .take()
         .filter(|plan| !plan.connections.is_empty())
+        && let Err(error) = relay(table, &mut outlet.record, plan, &sockets)
     {
-        if let Err(error) = relay(table, &mut outlet.record, plan, &sockets) {
-            sockets.iter().for_each(channel::reset);
-            outlet.record.report(
-                &table.failures,
-                format!("the connections that stayed on this host are lost: {error}"),
-            );
-        }
+        sockets.iter().for_each(channel::reset);
+        outlet.record.report(
+            &table.failures,
+            format!("the connections that stayed on this host are lost: {error}"),
+        );
     }
     table.forwardings.wake();
 }
@@ -186,10 +185,10 @@ fn relay(
 
 /// Ends the forwarder that `migration` has started here, and takes back the ports that it has borrowed.
 fn abort_arrival(table: &TieTable, migration: MigrationId) {
-    if let Some(inlet) = table.forwardings.inlet(migration) {
-        if let Err(error) = pmig_sys::setns::outside(|| inlet::end(table, &inlet)) {
-            inlet::report(table, &inlet, &format!("cannot end the forwarder: {error}"));
-        }
+    if let Some(inlet) = table.forwardings.inlet(migration)
+        && let Err(error) = pmig_sys::setns::outside(|| inlet::end(table, &inlet))
+    {
+        inlet::report(table, &inlet, &format!("cannot end the forwarder: {error}"));
     }
     end_loans(table, migration, |outlet| {
         for listener in &mut outlet.listeners {

@@ -50,13 +50,19 @@ macro_rules! counted {
 
 counted!(
     /// `struct cred`.
-    Credential(bindings::cred), sys::pmig_get_cred, sys::pmig_put_cred
+    Credential(bindings::cred),
+    sys::pmig_get_cred,
+    sys::pmig_put_cred
 );
 counted!(
     /// `struct file`.
-    File(bindings::file), sys::pmig_get_file, bindings::fput
+    File(bindings::file),
+    sys::pmig_get_file,
+    bindings::fput
 );
 counted!(
     /// `struct mm_struct`, by `mm_users`. A work queue frees the memory after the last one.
-    MmUser(bindings::mm_struct), sys::pmig_mmget, bindings::mmput_async
+    MmUser(bindings::mm_struct),
+    sys::pmig_mmget,
+    bindings::mmput_async
 );

@@ -14,8 +14,8 @@ use crate::sys;
 use crate::sys::btf;
 use core::ffi::c_int;
 use core::ptr;
-use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::alloc::flags::__GFP_ZERO;
+use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::bindings;
 use pmig_wire::sysv::MAX_SEMAPHORES;
 

@@ -146,7 +146,10 @@ fn run(cluster: &Cluster, (name, title, balances): (&str, &str, bool)) -> Result
     }
     let jobs = results.iter().flat_map(|host| &host.jobs);
     let slowdowns: Vec<f64> = jobs.map(|(_, slowdown)| *slowdown).collect();
-    let binned = |host: &HostResult| host.loads.chunks_exact(BIN).map(mean).collect();
+    let binned = |host: &HostResult| {
+        let (bins, _) = host.loads.as_chunks::<BIN>();
+        bins.iter().map(|bin| mean(bin)).collect()
+    };
     let outcome = Outcome {
         policy: title.to_owned(),
         jobs: slowdowns.len(),

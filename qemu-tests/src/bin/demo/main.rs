@@ -75,10 +75,12 @@ fn main() -> Result<ExitCode> {
         std::fs::remove_file(&state)?;
         return Ok(ExitCode::SUCCESS);
     }
-    if let Ok(kept) = Kept::load(&state) {
-        if kept.is_running() {
-            bail!("an earlier run has left its guests running: end them first with scripts/demo --stop");
-        }
+    if let Ok(kept) = Kept::load(&state)
+        && kept.is_running()
+    {
+        bail!(
+            "an earlier run has left its guests running: end them first with scripts/demo --stop"
+        );
     }
     children::end_on_signals()?;
     let screen = Screen::new();

@@ -69,16 +69,20 @@ pub(crate) fn mount_everything() {
     }
 }
 
-/// Network, name and shared directories.
+/// Environment, network, name and shared directories. Call it before any thread is started.
 pub(crate) fn prepare(is_init: bool) {
     // The kernel gives init an empty environment; a shell without PATH finds nothing.
-    std::env::set_var(
-        "PATH",
-        "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-    );
-    std::env::set_var("HOME", "/root");
-    std::env::set_var("LANG", "C.UTF-8");
-    std::env::set_var("USER", "root");
+    // SAFETY: there is no other thread yet.
+    unsafe {
+        std::env::set_var(
+            "PATH",
+            "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        );
+        std::env::set_var("HOME", "/root");
+        std::env::set_var("LANG", "C.UTF-8");
+        std::env::set_var("USER", "root");
+        std::env::remove_var("NOTIFY_SOCKET");
+    }
     let _ = pthread_sigmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
     let line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let option = |name: &str| {
@@ -87,10 +91,8 @@ pub(crate) fn prepare(is_init: bool) {
             .find(|(key, _)| *key == name)
             .map(|(_, value)| value)
     };
-    if is_init {
-        if let Some(name) = option("systemd.hostname") {
-            let _ = nix::unistd::sethostname(name);
-        }
+    if is_init && let Some(name) = option("systemd.hostname") {
+        let _ = nix::unistd::sethostname(name);
     }
     if is_init {
         // What the distribution's init would set. The demonstration's guests lack it, and need only `pid_max`.
@@ -122,10 +124,9 @@ pub(crate) fn prepare(is_init: bool) {
     }
     if option("pmig.shared") != Some("no") {
         // These guests test that such state is restored, beside the harness's own files. Stock servers accept no risk.
-        std::env::set_var(
-            "PMIG_ACCEPT",
-            "copy-incomplete,directory-stays,file-appended,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves",
-        );
+        let risks = "copy-incomplete,directory-stays,file-appended,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves";
+        // SAFETY: there is no other thread yet.
+        unsafe { std::env::set_var("PMIG_ACCEPT", risks) };
         mount_one("shared", "/shared", "virtiofs", MsFlags::empty(), "");
     }
     mount_one("/dev/vdb", "/pmig", "ext4", MsFlags::MS_RDONLY, "");
@@ -147,12 +148,8 @@ fn ip(batch: &str) -> std::io::Result<()> {
     }
 }
 
-/// Tells systemd, if it has started this, that everything is set up.
-pub(crate) fn notify_ready() {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
-        return;
-    };
-    std::env::remove_var("NOTIFY_SOCKET");
+/// Tells systemd, which listens at `path`, that everything is set up.
+pub(crate) fn notify_ready(path: &std::ffi::OsStr) {
     if let Ok(socket) = UnixDatagram::unbound() {
         let _ = socket.send_to(b"READY=1\n", path);
     }

@@ -19,6 +19,7 @@ fn main() -> ExitCode {
     if is_init {
         init::mount_everything();
     }
+    let systemd = std::env::var_os("NOTIFY_SOCKET");
     init::prepare(is_init);
     let reaper = reaper::Reaper::start();
     let ports: Vec<_> = [PORT_HARNESS, PORT_SHELL]
@@ -33,7 +34,9 @@ fn main() -> ExitCode {
         init::complain("no virtio-serial port for the runner");
         return ExitCode::FAILURE;
     }
-    init::notify_ready();
+    if let Some(path) = systemd {
+        init::notify_ready(&path);
+    }
     for port in ports {
         let _ = port.join();
     }

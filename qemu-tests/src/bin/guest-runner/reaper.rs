@@ -86,10 +86,10 @@ impl Reaper {
                         _ => continue,
                     };
                     let Some(pid) = status.pid() else { continue };
-                    if waitpid(pid, Some(WaitPidFlag::WNOHANG)).is_ok() {
-                        if let Some(waiter) = table.remove(&pid.as_raw()) {
-                            let _ = waiter.send(ended);
-                        }
+                    if waitpid(pid, Some(WaitPidFlag::WNOHANG)).is_ok()
+                        && let Some(waiter) = table.remove(&pid.as_raw())
+                    {
+                        let _ = waiter.send(ended);
                     }
                 }
             }

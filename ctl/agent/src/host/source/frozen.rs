@@ -199,7 +199,7 @@ pub(crate) struct FreezeGuard {
 
 impl FreezeGuard {
     /// Returns a function that tells, after the drop, whether the time had run out before it.
-    pub(crate) fn has_expired(&self) -> impl Fn() -> bool {
+    pub(crate) fn has_expired(&self) -> impl Fn() -> bool + use<> {
         let expired = self.expired.clone();
         move || expired.load(Ordering::Relaxed)
     }

@@ -131,13 +131,15 @@ impl HostMachine {
             let shares_position = found
                 .iter()
                 .any(|found| found.obstacle == &obstacle::source::DESCRIPTION_SHARED);
-            if let (Target::Process(_), Some(Ok(tree))) = (target, &tree) {
-                if plan.is_checkpoint() && shares_position && helpers.is_empty() {
-                    helpers =
-                        detached_helpers::find(tree).map_err(failure(FailureCode::SystemError))?;
-                    if !helpers.is_empty() {
-                        continue;
-                    }
+            if let (Target::Process(_), Some(Ok(tree))) = (target, &tree)
+                && plan.is_checkpoint()
+                && shares_position
+                && helpers.is_empty()
+            {
+                helpers =
+                    detached_helpers::find(tree).map_err(failure(FailureCode::SystemError))?;
+                if !helpers.is_empty() {
+                    continue;
                 }
             }
             let described = self.describe(

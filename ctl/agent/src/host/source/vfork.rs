@@ -80,10 +80,10 @@ fn of_records(records: &[u8]) -> BTreeSet<u32> {
         if record.kind != Kind::Process {
             continue;
         }
-        if let Ok((process, _)) = record.parse::<Process>() {
-            if process.facts.get() & facts::VFORK_CHILD != 0 {
-                found.insert(process.host_pid.get());
-            }
+        if let Ok((process, _)) = record.parse::<Process>()
+            && process.facts.get() & facts::VFORK_CHILD != 0
+        {
+            found.insert(process.host_pid.get());
         }
     }
     found

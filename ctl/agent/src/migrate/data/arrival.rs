@@ -140,10 +140,10 @@ impl Drop for DataArrival {
         // The thread ends first, and the replicas are watched until they have left their paths.
         let receiver = self.thread.take().and_then(|mut thread| thread.stop());
         drop(self.guard.take());
-        if let Some((replicas, receiver)) = self.replicas.take().zip(receiver) {
-            if let Err(error) = replicas.reuse(|index| receiver.has_foreign_writes(index)) {
-                tracing::warn!(%error, "another attempt sends all data again");
-            }
+        if let Some((replicas, receiver)) = self.replicas.take().zip(receiver)
+            && let Err(error) = replicas.reuse(|index| receiver.has_foreign_writes(index))
+        {
+            tracing::warn!(%error, "another attempt sends all data again");
         }
     }
 }

@@ -42,10 +42,10 @@ impl Session {
             _ => None,
         });
         call.caller = claimed.map(|claimed| grants.rights.bound(claimed));
-        if let Request::Cancel(waiting) = call.request {
-            if self.lanes.cancel(waiting) {
-                return self.answer(waiting, &failed(Errno::EINTR));
-            }
+        if let Request::Cancel(waiting) = call.request
+            && self.lanes.cancel(waiting)
+        {
+            return self.answer(waiting, &failed(Errno::EINTR));
         }
         self.submitted += 1;
         call.number = self.submitted;

@@ -301,10 +301,10 @@ impl Locks {
             let all = held(file, key.is_whole)?;
             Ok(all.contains(&range).then_some(all.len()))
         };
-        if let Some(own) = self.holders.get(&key) {
-            if lock_count(&own.file)?.is_some() {
-                return Ok(Some(own.file.clone()));
-            }
+        if let Some(own) = self.holders.get(&key)
+            && lock_count(&own.file)?.is_some()
+        {
+            return Ok(Some(own.file.clone()));
         }
         let mut borrowed = Vec::new();
         for (index, (_, file)) in self.borrowed.iter().enumerate() {

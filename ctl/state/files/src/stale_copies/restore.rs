@@ -167,12 +167,12 @@ pub(crate) fn fate(tree: &Tree) -> StaleCopies {
         if !(now.as_ref().is_some_and(|now| now.is_of(one)) && accounted.insert(&one.path)) {
             fate.elsewhere.push(one.clone());
         }
-        if let Some(now) = now.filter(|now| is_unchanged(tree, now, one)) {
-            if settled.insert(one.path.as_slice()) {
-                fate.removed.push((one.path.clone(), now));
-                if !is_untouched(&now, one) {
-                    fate.touched.push(one.path.clone());
-                }
+        if let Some(now) = now.filter(|now| is_unchanged(tree, now, one))
+            && settled.insert(one.path.as_slice())
+        {
+            fate.removed.push((one.path.clone(), now));
+            if !is_untouched(&now, one) {
+                fate.touched.push(one.path.clone());
             }
         }
     }

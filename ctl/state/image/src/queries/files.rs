@@ -101,7 +101,7 @@ impl Tree {
     }
 
     /// Returns the open files that refer to `map`.
-    pub fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> {
+    pub fn files_of_map(&self, map: &BpfImage) -> impl Iterator<Item = &OpenFile> + use<'_> {
         let number = self.file(map.map.file.get()).map(|of| of.file.special);
         let leads_there =
             move |of: &&OpenFile| of.kind() == FileKind::BpfMap && Some(of.file.special) == number;

@@ -97,16 +97,12 @@ fn compare(
             file.read_exact_at(piece, at / PAGE_SIZE * 8)
                 .map_err(|error| io(format!("read pagemap at {at:x}"))(error))?;
         }
-        let [old, new] = &buffers;
-        for (index, (old, new)) in old.chunks_exact(8).zip(new.chunks_exact(8)).enumerate() {
+        let [old, new] = buffers.each_ref().map(|bytes| bytes.as_chunks().0);
+        for (index, (old, new)) in old.iter().zip(new).enumerate() {
             if index >= count {
                 break;
             }
-            let place = |bytes: &[u8]| {
-                bytes.first_chunk::<8>().map_or(0, |bytes| {
-                    u64::from_le_bytes(*bytes) & (LOCATION_BITS | EXCLUSIVE)
-                })
-            };
+            let place = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes) & (LOCATION_BITS | EXCLUSIVE);
             if place(old) == place(new) && place(new) != 0 && place(new) & EXCLUSIVE == 0 {
                 *is_shared = true;
                 continue;

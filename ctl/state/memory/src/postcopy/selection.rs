@@ -41,9 +41,8 @@ fn hot_pages(one: &ThreadImage, memory: Option<&File>) -> Vec<Range<u64>> {
     let mut found: Vec<Range<u64>> = words.iter().map(|word| page(word.get())).collect();
     let sets = one.registers.iter();
     for set in sets.filter(|set| set.registers.note.get() == NOTE_PRSTATUS) {
-        let words = set.bytes.chunks_exact(size_of::<u64>());
-        let words = words.filter_map(|word| Some(u64::from_ne_bytes(*word.first_chunk()?)));
-        let words: Vec<u64> = words.collect();
+        let words = set.bytes.as_chunks().0.iter();
+        let words: Vec<u64> = words.map(|word| u64::from_ne_bytes(*word)).collect();
         // Most registers hold no address; those ranges fall outside all mappings.
         found.extend(words.iter().map(|word| page(*word)));
         if let Some(stack) = words.get(RSP) {

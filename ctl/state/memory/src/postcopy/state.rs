@@ -478,15 +478,14 @@ impl State {
             mut kernel,
             session,
         }) = self.owner.take()
+            && let Err(error) = kernel.session_end(session)
         {
-            if let Err(error) = kernel.session_end(session) {
-                // The session is about to lose its owner, and will be adopted like that of a previous agent.
-                let noted = self
-                    .notes
-                    .as_ref()
-                    .map(|own| log::write(own, &Note::Complete));
-                tracing::warn!(%error, session, ?noted, "cannot end the post-copy session; it will be ended later");
-            }
+            // The session is about to lose its owner, and will be adopted like that of a previous agent.
+            let noted = self
+                .notes
+                .as_ref()
+                .map(|own| log::write(own, &Note::Complete));
+            tracing::warn!(%error, session, ?noted, "cannot end the post-copy session; it will be ended later");
         }
     }
 

@@ -56,7 +56,10 @@ const REGION: u64 = 1 << 38;
 pub type Region = (u32, u32);
 
 /// Splits an address range at region boundaries. Yields the region and the file offsets of each part.
-pub(crate) fn regions(pid: u32, range: &Range<u64>) -> impl Iterator<Item = (Region, Range<u64>)> {
+pub(crate) fn regions(
+    pid: u32,
+    range: &Range<u64>,
+) -> impl Iterator<Item = (Region, Range<u64>)> + use<> {
     let (mut start, last) = (range.start, range.end);
     std::iter::from_fn(move || {
         let (number, offset) = (start / REGION, start % REGION);

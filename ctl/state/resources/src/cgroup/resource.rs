@@ -87,10 +87,10 @@ fn obstacles(tree: &Tree, _: &RestorePlan, found: &mut Vec<Found>) {
 }
 
 fn set_scope_limits(log: &UndoLog) {
-    if let Some((name, limits)) = &log.scope {
-        if let Err(error) = cgroup::prepare::set_limits(name, limits) {
-            tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
-        }
+    if let Some((name, limits)) = &log.scope
+        && let Err(error) = cgroup::prepare::set_limits(name, limits)
+    {
+        tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
     }
 }
 

@@ -374,8 +374,8 @@ impl Section {
     fn take_credentials(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
         let (credentials, tail) = parse::<Credentials>(record)?;
         let tid = credentials.tid.get();
-        let groups = tail.chunks_exact(4);
-        if !groups.remainder().is_empty() || groups.len() > pmig_wire::cred::MAX_GROUPS {
+        let (groups, rest) = tail.as_chunks::<4>();
+        if !rest.is_empty() || groups.len() > pmig_wire::cred::MAX_GROUPS {
             return Err(ImageError::Invalid {
                 kind: Kind::Credentials,
                 object: tid.into(),
@@ -383,7 +383,7 @@ impl Section {
             });
         }
         let groups = groups
-            .filter_map(|group| group.first_chunk::<4>())
+            .iter()
             .map(|group| u32::from_le_bytes(*group))
             .collect();
         let own = ThreadCredentials {

@@ -80,9 +80,7 @@ pub(crate) fn give<'a>(
             return Err(VesselError::Incomplete(Kind::File));
         }
         let mut list = List::new();
-        let received = bytes[HEADER..]
-            .chunks_exact(4)
-            .filter_map(<[u8]>::first_chunk);
+        let received = bytes[HEADER..].as_chunks().0.iter();
         let lifted: Vec<_> = received
             .map(|fd| lift(&mut list, u32::from_ne_bytes(*fd), scratch))
             .collect();

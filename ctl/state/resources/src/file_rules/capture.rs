@@ -66,11 +66,11 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
         if !of.can_be_offered() || of.has(open::WRITE_LEASE) || tree.copied.is_checkpoint {
             return Ok(None);
         }
-        if let Some(path) = data::root_workload(tree).and_then(|_| host_path(tree, &of.path)) {
-            if path.starts_with(LOGS) {
-                // By path, since many services open their log for each line.
-                return log_rule(&uses, of, &HeldFile::at(path_of(&of.path))?);
-            }
+        if let Some(path) = data::root_workload(tree).and_then(|_| host_path(tree, &of.path))
+            && path.starts_with(LOGS)
+        {
+            // By path, since many services open their log for each line.
+            return log_rule(&uses, of, &HeldFile::at(path_of(&of.path))?);
         }
         Ok(None)
     };

@@ -292,15 +292,14 @@ impl Request {
         answers: &CallResults,
     ) -> Result<(), VesselError> {
         // Identity comes first: a different file explains every failure except that of the open.
-        if answers.of(self.opened) >= 0 {
-            if let Some(status) = Status::from_bytes(answers.bytes(self.room, STATX_SIZE)) {
-                if let Some(difference) = difference(restorer, of, &status) {
-                    return Err(VesselError::FileDiffers {
-                        path: of.display(),
-                        difference,
-                    });
-                }
-            }
+        if answers.of(self.opened) >= 0
+            && let Some(status) = Status::from_bytes(answers.bytes(self.room, STATX_SIZE))
+            && let Some(difference) = difference(restorer, of, &status)
+        {
+            return Err(VesselError::FileDiffers {
+                path: of.display(),
+                difference,
+            });
         }
         for (call, expected) in &self.calls {
             let result = answers.of(*call);

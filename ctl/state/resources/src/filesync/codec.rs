@@ -141,11 +141,11 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
     }
     for pair in tree.builds.windows(2) {
-        if let [one, next] = pair {
-            if one.build.file == next.build.file {
-                let id = one.build.file.get().into();
-                return Err(ImageError::Duplicate(Kind::Build, id));
-            }
+        if let [one, next] = pair
+            && one.build.file == next.build.file
+        {
+            let id = one.build.file.get().into();
+            return Err(ImageError::Duplicate(Kind::Build, id));
         }
     }
     for one in &tree.access {

@@ -65,7 +65,7 @@ impl PendingFile {
         }
     }
 
-    pub(crate) fn failed(&self, what: &str) -> impl FnOnce(io::Error) -> VesselError {
+    pub(crate) fn failed(&self, what: &str) -> impl FnOnce(io::Error) -> VesselError + use<> {
         VesselError::agent(format!("{what} of {}", self.what))
     }
 

@@ -162,10 +162,10 @@ fn subject(system: FsType, path: &[u8]) -> (Subject, u32) {
         };
     };
     let (mut number, mut name) = (process, next());
-    if name == Some("task") {
-        if let Some(thread) = next().and_then(|word| word.parse().ok()) {
-            (number, name) = (thread, next());
-        }
+    if name == Some("task")
+        && let Some(thread) = next().and_then(|word| word.parse().ok())
+    {
+        (number, name) = (thread, next());
     }
     match name {
         // These entries exist only once the file is open or mapped. Their directories can be opened earlier.

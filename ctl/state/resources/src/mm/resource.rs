@@ -60,12 +60,12 @@ fn mappings(tree: &Tree) -> u64 {
 
 /// Reports a lack of memory, and more mappings than `vm.max_map_count`.
 fn check_memory(tree: &Tree, check: &mut Check<'_>) {
-    if let Some(available) = available_memory() {
-        if check.resident.saturating_add(RESERVE) > available {
-            let (need, have) = (check.resident >> 20, available >> 20);
-            let text = format!("{need} MiB needed, {have} MiB available");
-            check.report.add(&destination::NOT_ENOUGH_MEMORY, text);
-        }
+    if let Some(available) = available_memory()
+        && check.resident.saturating_add(RESERVE) > available
+    {
+        let (need, have) = (check.resident >> 20, available >> 20);
+        let text = format!("{need} MiB needed, {have} MiB available");
+        check.report.add(&destination::NOT_ENOUGH_MEMORY, text);
     }
     if let Some(limit) = check.limit(tree, "vm/max_map_count", mappings) {
         let count = mappings(tree);

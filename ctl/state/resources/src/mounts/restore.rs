@@ -262,10 +262,10 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
     mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
     let is_shared = |one: &MountPoint| one.flags & property::SHARED != 0;
     let all_are_shared = tree.mounts.first().is_some_and(is_shared);
-    if let Some((root, copy)) = tree.mounts.first().zip(copies.first_mut()) {
-        if root.source != MountSource::Host {
-            enter_root(root, copy.take())?;
-        }
+    if let Some((root, copy)) = tree.mounts.first().zip(copies.first_mut())
+        && root.source != MountSource::Host
+    {
+        enter_root(root, copy.take())?;
     }
     if all_are_shared {
         mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SHARED, none)?;

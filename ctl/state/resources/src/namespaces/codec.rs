@@ -169,10 +169,10 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     {
         return invalid(Kind::OwnNamespace, 0, "unsupported setting");
     }
-    if let Some(image) = &tree.user_namespace {
-        if image.users.len() > MAX_RANGES || image.groups.len() > MAX_RANGES {
-            return invalid(Kind::UserNamespace, 0, "too many ID ranges");
-        }
+    if let Some(image) = &tree.user_namespace
+        && (image.users.len() > MAX_RANGES || image.groups.len() > MAX_RANGES)
+    {
+        return invalid(Kind::UserNamespace, 0, "too many ID ranges");
     }
     Ok(())
 }

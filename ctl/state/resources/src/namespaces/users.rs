@@ -282,10 +282,10 @@ impl PreparedUserNamespace {
 
 impl Drop for PreparedUserNamespace {
     fn drop(&mut self) {
-        if let Some(mut creator) = self.creator.take() {
-            if let Err(error) = creator.wait() {
-                tracing::warn!(%error, "cannot reap the creator of a user namespace");
-            }
+        if let Some(mut creator) = self.creator.take()
+            && let Err(error) = creator.wait()
+        {
+            tracing::warn!(%error, "cannot reap the creator of a user namespace");
         }
     }
 }

@@ -63,14 +63,14 @@ pub(crate) fn describe(tree: &mut Tree) {
             Err(cause) => record(cause, tree, numbers),
         }
     }
-    if !tree.spaces.is_empty() {
-        if let Err(error) = translate(tree, first) {
-            let cause = Cause::from(error);
-            for numbers in captured {
-                record(cause.clone(), tree, numbers);
-            }
-            tree.spaces.clear();
+    if !tree.spaces.is_empty()
+        && let Err(error) = translate(tree, first)
+    {
+        let cause = Cause::from(error);
+        for numbers in captured {
+            record(cause.clone(), tree, numbers);
         }
+        tree.spaces.clear();
     }
 }
 

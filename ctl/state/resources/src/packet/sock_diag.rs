@@ -84,8 +84,10 @@ fn read(reply: &[u8]) -> Option<(u64, PacketFacts)> {
             facts.group = payload.first_chunk().copied().map(u16::from_ne_bytes);
         }
         if kind == MEMBERSHIPS {
-            let all = payload.chunks_exact(Membership::SIZE);
-            facts.memberships.extend(all.filter_map(Membership::read));
+            let all = payload.as_chunks::<{ Membership::SIZE }>().0.iter();
+            facts
+                .memberships
+                .extend(all.filter_map(|one| Membership::read(one)));
         }
     }
     Some((inode.into(), facts))

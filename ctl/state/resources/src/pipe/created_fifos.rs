@@ -52,10 +52,10 @@ impl Drop for CreatedFifos {
         for one in self.0.drain(..) {
             let _user = credentials::assume(one.user.as_ref());
             let found = file::status_at(one.directory.as_fd(), &one.name);
-            if found.is_ok_and(|status| (status.device, status.inode) == one.inode) {
-                if let Err(error) = file::unlink_at(one.directory.as_fd(), &one.name) {
-                    tracing::warn!(name = ?one.name, %error, "cannot remove a file that was created");
-                }
+            if found.is_ok_and(|status| (status.device, status.inode) == one.inode)
+                && let Err(error) = file::unlink_at(one.directory.as_fd(), &one.name)
+            {
+                tracing::warn!(name = ?one.name, %error, "cannot remove a file that was created");
             }
         }
     }

@@ -61,7 +61,11 @@ fn named<const N: usize>(all: [(&'static str, bool); N]) -> impl Iterator<Item =
         .filter_map(|(name, is_there)| is_there.then_some(name))
 }
 
-fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &'static str> {
+fn of_process(
+    user: &User,
+    tree: &Tree,
+    image: &Image,
+) -> impl Iterator<Item = &'static str> + use<> {
     let all = |is_fine: &dyn Fn(&ThreadImage) -> bool| image.threads.iter().all(is_fine);
     let is_owned = all(&|one| {
         image

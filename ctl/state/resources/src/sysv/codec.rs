@@ -78,14 +78,14 @@ pub(crate) fn take(
         }
         Kind::SemaphoreUndo => {
             let (undo, tail) = parse::<SemaphoreUndo>(record)?;
-            let adjustments = tail.chunks_exact(2);
-            if !adjustments.remainder().is_empty() {
+            let (adjustments, rest) = tail.as_chunks();
+            if !rest.is_empty() {
                 return invalid(kind, undo.set.into(), "the adjustments are truncated");
             }
-            let adjustments = adjustments.filter_map(|bytes| bytes.first_chunk());
             let one = Undo {
                 undo: *undo,
                 adjustments: adjustments
+                    .iter()
                     .map(|bytes| i16::from_le_bytes(*bytes))
                     .collect(),
             };

@@ -21,13 +21,13 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     let limit = check.limit(tree, "kernel/threads-max", count);
     let report = &mut check.report;
     let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
-    if let Some(one) = threads.find(|one| one.dispatch.is_some()) {
-        if system::sysctl("kernel/syscall_user_dispatch") == Some(0) {
-            report.add(
-                &destination::SYSCALL_DISPATCH,
-                format!("thread {}", one.tid()),
-            );
-        }
+    if let Some(one) = threads.find(|one| one.dispatch.is_some())
+        && system::sysctl("kernel/syscall_user_dispatch") == Some(0)
+    {
+        report.add(
+            &destination::SYSCALL_DISPATCH,
+            format!("thread {}", one.tid()),
+        );
     }
     if let Some(limit) = limit.filter(|limit| count(tree) > *limit) {
         let text = format!("{}, the limit is {limit}", count(tree));

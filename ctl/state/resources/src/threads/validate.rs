@@ -81,10 +81,10 @@ pub(crate) fn threads(image: &Image) -> Result<(), ImageError> {
         if one.thread.parent_death_signal.get() > SIGNAL_COUNT {
             return invalid(Kind::Thread, tid, "invalid signal");
         }
-        if let Some(restart) = &one.restart {
-            if RestartKind::from_wire(restart.kind.get()).is_none() {
-                return invalid(Kind::Restart, tid, "unknown kind");
-            }
+        if let Some(restart) = &one.restart
+            && RestartKind::from_wire(restart.kind.get()).is_none()
+        {
+            return invalid(Kind::Restart, tid, "unknown kind");
         }
         if let Some(own) = &one.placement {
             let is_empty = own.cpus.iter().all(|byte| *byte == 0);

@@ -197,13 +197,13 @@ impl TieFinder {
         let masters = find::shared_masters(tree, !self.mode.is_drain());
         let mut ties = self.ties(tree, root).map_err(failed())?;
         ties.extend(masters);
-        if let Some(proxy) = &self.proxy {
-            if let Some(mut image) = proxy.hand_over(tree, &ties)? {
-                image.state.is_drained |= self.mode.is_drain();
-                tree.ties.is_continued = !image.state.is_severed;
-                replace(tree, image).map_err(failed())?;
-                return Ok(Some(Duty::Proxy(proxy.pid())));
-            }
+        if let Some(proxy) = &self.proxy
+            && let Some(mut image) = proxy.hand_over(tree, &ties)?
+        {
+            image.state.is_drained |= self.mode.is_drain();
+            tree.ties.is_continued = !image.state.is_severed;
+            replace(tree, image).map_err(failed())?;
+            return Ok(Some(Duty::Proxy(proxy.pid())));
         }
         // The proxy is then a parent and a peer like any other.
         self.proxy = None;

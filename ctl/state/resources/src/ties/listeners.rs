@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 fn queue_of<'a>(
     tree: &'a Tree,
     listener: &InetSocketImage,
-) -> impl Iterator<Item = &'a InetSocketImage> {
+) -> impl Iterator<Item = &'a InetSocketImage> + use<'a> {
     let (id, all) = (listener.id(), tree.inet_sockets.iter());
     all.filter(move |end| end.socket.listener.get() == id)
 }

@@ -23,11 +23,7 @@ pub(crate) fn now(vessel: &Vessel, clock: u32) -> Result<i64, VesselError> {
 
 /// Decodes two 64-bit integers.
 pub(crate) fn pair(bytes: &[u8]) -> [i64; 2] {
-    let mut words = bytes.chunks_exact(8).map(|bytes| {
-        bytes
-            .first_chunk::<8>()
-            .map_or(0, |bytes| i64::from_le_bytes(*bytes))
-    });
+    let mut words = bytes.as_chunks().0.iter().copied().map(i64::from_le_bytes);
     [words.next().unwrap_or(0), words.next().unwrap_or(0)]
 }
 

@@ -54,12 +54,12 @@ impl Resource for TtyResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             CheckHost(|_, check| {
-                if check.mode == CaptureMode::Running {
-                    if let Some(index) = check.needs.taken_pty() {
-                        check
-                            .report
-                            .add(&destination::TERMINAL_TAKEN, index.to_string());
-                    }
+                if check.mode == CaptureMode::Running
+                    && let Some(index) = check.needs.taken_pty()
+                {
+                    check
+                        .report
+                        .add(&destination::TERMINAL_TAKEN, index.to_string());
                 }
             }),
             OpenChannels(tty::restore::make),

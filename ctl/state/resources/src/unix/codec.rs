@@ -103,11 +103,8 @@ pub(crate) fn take_message(
             _ => wrong("it continues no message"),
         };
     }
-    let rights = rights
-        .chunks_exact(4)
-        .filter_map(|right| right.first_chunk::<4>())
-        .map(|right| u32::from_le_bytes(*right))
-        .collect();
+    let rights = rights.as_chunks().0.iter();
+    let rights = rights.copied().map(u32::from_le_bytes).collect();
     tree.unix_messages.push(UnixQueuedMessage {
         message: *message,
         rights,

@@ -96,11 +96,11 @@ impl Sender<'_> {
         let (Some(receiver), sender) = (receiver, waiting.message.sender.get()) else {
             return Ok(None);
         };
-        if receiver.socket.kind.get() == DATAGRAM {
-            if let Some(sender) = self.tree.unix_socket(sender) {
-                let number = self.store.fd_of(sender.id())?;
-                return Ok(Some((number, sender.peer() != id)));
-            }
+        if receiver.socket.kind.get() == DATAGRAM
+            && let Some(sender) = self.tree.unix_socket(sender)
+        {
+            let number = self.store.fd_of(sender.id())?;
+            return Ok(Some((number, sender.peer() != id)));
         }
         if let Some(number) = self.store.states.get::<TemporaryPeers>().0.get(&id) {
             return Ok(Some((*number, false)));

@@ -392,10 +392,10 @@ impl SocketPaths {
     fn undo(&mut self) {
         for made in self.made.drain(..) {
             let found = fs::symlink_metadata(&made.at);
-            if found.is_ok_and(|found| inode_of(&found) == made.inode) {
-                if let Err(error) = remove(&made.at) {
-                    tracing::warn!(path = ?made.at, %error, "cannot remove a file that was created");
-                }
+            if found.is_ok_and(|found| inode_of(&found) == made.inode)
+                && let Err(error) = remove(&made.at)
+            {
+                tracing::warn!(path = ?made.at, %error, "cannot remove a file that was created");
             }
         }
         for (_, Staged { root, file }) in self.staged.drain() {

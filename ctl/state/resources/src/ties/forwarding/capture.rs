@@ -148,13 +148,12 @@ pub fn lift(
     lifter.unsupported_ports();
     if circumstances.mode != HomeMode::Never {
         lifter.connections()?;
-    } else if let Some(cause) = &circumstances.unavailable {
-        if stranded_sockets(lifter.tree)
+    } else if let Some(cause) = &circumstances.unavailable
+        && stranded_sockets(lifter.tree)
             .iter()
             .any(|(_, why)| why.refuses())
-        {
-            lifter.not_forwarded("a connection that stays".to_owned(), cause);
-        }
+    {
+        lifter.not_forwarded("a connection that stays".to_owned(), cause);
     }
     let Lifter {
         mut plan,

@@ -71,10 +71,10 @@ impl ClientGroup {
 
     /// Returns the GID of that group on this host. Fails with `PermissionDenied` if it has none, and its own is another group's.
     fn here(&self) -> io::Result<u32> {
-        if let Some(name) = &self.name {
-            if let Some(group) = nss::entry(Group::from_name(name))? {
-                return Ok(group.gid.into());
-            }
+        if let Some(name) = &self.name
+            && let Some(group) = nss::entry(Group::from_name(name))?
+        {
+            return Ok(group.gid.into());
         }
         match Self::of(self.gid)?.name {
             Some(name) if Some(&name) != self.name.as_ref() => {
@@ -209,13 +209,13 @@ impl Delivery {
         let mut found =
             last.and_then(|last| open(last.holder).filter(|(_, inode, _)| *inode == last.inode));
         // A socket unit listens even while its service is stopped.
-        if let (None, Target::Unit(unit)) = (&found, &self.target) {
-            if let Some(of_init) = listeners::sockets_of(1).find_map(open) {
-                let setting = listen_setting(&of_init.2, port)?;
-                found = triggers::listening(unit)?
-                    .contains(&setting)
-                    .then_some(of_init);
-            }
+        if let (None, Target::Unit(unit)) = (&found, &self.target)
+            && let Some(of_init) = listeners::sockets_of(1).find_map(open)
+        {
+            let setting = listen_setting(&of_init.2, port)?;
+            found = triggers::listening(unit)?
+                .contains(&setting)
+                .then_some(of_init);
         }
         if found.is_none() {
             let pids = process_tree::below(&targets::roots(&self.target)?)?;
