@@ -21,10 +21,9 @@ libraries_restore() {
 # libraries_pack FILE PROFILE… writes their archive.
 libraries_pack() {
 	local file=$1 profiles=("${@:2}")
-	# The POSIX format keeps nanoseconds, which cargo compares.
-	tar -C "$CARGO_TARGET_DIR" --format=posix -cf "$file" --exclude='*pmig[-_]*' --exclude='*qemu[-_]tests*' \
-		--exclude-from=<(cd "$CARGO_TARGET_DIR" && find "${profiles[@]/%//deps}" -type f ! -name '*.*') \
-		"${profiles[@]/%//.fingerprint}" "${profiles[@]/%//build}" "${profiles[@]/%//deps}"
+	# All that cargo makes of a package is in PROFILE/build/PACKAGE. The POSIX format keeps nanoseconds, which cargo compares.
+	tar -C "$CARGO_TARGET_DIR" --format=posix -cf "$file" --exclude='build/pmig-*' --exclude=build/qemu-tests \
+		"${profiles[@]/%//build}"
 }
 
 # libraries_save updates the cache if the compiler, a dependency or the set of built profiles has changed. Call it under the
