@@ -251,6 +251,11 @@ attribute-sets:
         type: u32
         value: 32
         doc: The ID of a POSIX timer.
+      -
+        name: ports
+        type: binary
+        value: 33
+        doc: A bitmap with a bit for each TCP port, and then one for each UDP port.
 
 operations:
   list:
@@ -500,7 +505,7 @@ operations:
       value: 18
       doc: >-
         Drops packets to and from the addresses until the session ends, so that nothing answers for connections that are
-        being migrated.
+        being migrated. With ports, only the TCP and UDP packets of those.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -508,6 +513,7 @@ operations:
           attributes:
             - session
             - addresses
+            - ports
     -
       name: socket
       value: 19
@@ -747,6 +753,17 @@ operations:
             - vessel-program
             - control
             - arguments
+    -
+      name: guard
+      value: 36
+      doc: Drops the packets of the ports at the addresses until the next such request, which has neither to end that.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - addresses
+            - ports
 
 mcast-groups:
   list:

@@ -21,6 +21,7 @@ use crate::kx::netlink::Request;
 use crate::kx::prelude::*;
 use crate::kx::restart;
 use crate::kx::socket::Socket;
+use crate::kx::table;
 use crate::kx::task::Task;
 use crate::kx::timer;
 use crate::kx::unix::UnixRef;
@@ -41,6 +42,7 @@ use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
+use pmig_wire::netlink::PORTS_BYTES;
 use pmig_wire::pages::PageRange;
 use pmig_wire::record::Reader;
 use pmig_wire::thread::IoContext;
@@ -253,10 +255,28 @@ fn probe_restart_block(request: &Request<'_>) -> Result<(), Failure> {
         .map_err(|errno| Failure::new(errno, format_args!("not blocked in such a system call")))
 }
 
-fn hold(request: &Request<'_>) -> Result<(), Failure> {
-    let addresses = <[[u8; 16]]>::ref_from_bytes(request.blob(Attribute::Addresses)?)
-        .map_err(|_| Failure::new(EINVAL, format_args!("malformed address list")))?;
-    session(request)?.hold_back(addresses)
+fn addresses<'a>(request: &'a Request<'_>) -> Result<&'a [[u8; 16]], Failure> {
+    <[[u8; 16]]>::ref_from_bytes(request.blob(Attribute::Addresses)?)
+        .map_err(|_| Failure::new(EINVAL, format_args!("malformed address list")))
+}
+
+fn ports<'a>(request: &'a Request<'_>) -> Result<Option<&'a [u8]>, Failure> {
+    match request.bytes(Attribute::Ports) {
+        Some(ports) if ports.len() != PORTS_BYTES => {
+            Err(Failure::new(EINVAL, format_args!("malformed port bitmap")))
+        }
+        ports => Ok(ports),
+    }
+}
+
+fn guard(request: &Request<'_>) -> Result<(), Failure> {
+    let mut hold = match ports(request)? {
+        Some(ports) => Some(inet::Hold::new(addresses(request)?, Some(ports))?),
+        None => None,
+    };
+    hold.iter_mut().for_each(inet::Hold::block_all);
+    table::set_guard(hold);
+    Ok(())
 }
 
 fn watch(request: &Request<'_>) -> Result<(), Failure> {
@@ -453,7 +473,8 @@ impl Handler for Channel {
             Command::Harvest => probe_restart_block(request),
             Command::Vessel => vessel(request),
             Command::Adopt => any_session(request)?.adopt(request.port()),
-            Command::Hold => hold(request),
+            Command::Hold => session(request)?.hold_back(addresses(request)?, ports(request)?),
+            Command::Guard => guard(request),
             Command::Socket => {
                 let socket = request.u32(Attribute::Socket)?;
                 session(request)?.reconnect(socket, request.blob(Attribute::Records)?)

@@ -408,7 +408,11 @@ impl Session {
 
     /// Drops packets to and from these addresses in the caller's network namespace until the session ends. On the
     /// source, packets of existing connections still pass until these are captured.
-    pub(crate) fn hold_back(&self, addresses: &[[u8; 16]]) -> Result<(), Failure> {
+    pub(crate) fn hold_back(
+        &self,
+        addresses: &[[u8; 16]],
+        ports: Option<&[u8]>,
+    ) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         if !matches!(inner.core.state, SessionState::Open | SessionState::Frozen) {
             return Err(Failure::new(
@@ -423,7 +427,7 @@ impl Session {
             ));
         }
         inner.holds.reserve(1, GFP_KERNEL)?;
-        let mut hold = Hold::new(addresses)?;
+        let mut hold = Hold::new(addresses, ports)?;
         if self.role == Role::Destination {
             hold.close()?;
         }

@@ -411,12 +411,25 @@ impl Guest {
         self.power_on_again()
     }
 
-    /// Like [`Guest::reboot_into`], after an orderly shutdown by systemd.
-    pub(crate) fn shut_down_and_boot(&self, boot: Boot) -> Result<()> {
+    /// Runs a command that reboots it, and waits until it is back, in another way if there is a `boot`. Fails if the command does.
+    pub(crate) fn reboot_by(&self, command: &str, boot: Option<Boot>) -> Result<()> {
         self.pass_log()?;
-        let (before, deadline) = (self.restarts(), self.deadline(3 * boot_patience()));
+        let (before, boots) = (self.restarts(), self.boots()?);
         // It may be gone before it can answer.
-        drop(self.run("systemctl reboot"));
+        let output = self
+            .command(["/bin/bash", "-c", command])
+            .timeout(6 * boot_patience())
+            .output();
+        if let Some(output) = output
+            .ok()
+            .filter(|output| output.code.is_some_and(|code| code != 0))
+        {
+            bail!("{command}: {output}");
+        }
+        let Some(boot) = boot else {
+            return self.wait_for_boots(boots + 1);
+        };
+        let deadline = self.deadline(3 * boot_patience());
         while self.restarts() == before {
             if Instant::now() > deadline {
                 bail!("{} does not shut down", self.name());

@@ -117,11 +117,13 @@ pub fn serve(cluster: &Cluster, agents: &dyn Supervisor, request: &str) -> Resul
         }
         "reboot" => {
             match rest {
-                NEWEST_KERNEL => guest.shut_down_and_boot(Boot::Newest)?,
+                NEWEST_KERNEL => guest.reboot_by("systemctl reboot", Some(Boot::Newest))?,
                 _ => guest.reboot_wait()?,
             }
             agents.control("booted", index, "")?;
         }
+        "reboot-by" => guest.reboot_by(rest, None)?,
+        "upgrade-by" => guest.reboot_by(rest, Some(Boot::Newest))?,
         "show" if std::env::var_os("PMIG_SHOW").is_some() => println!("{rest}"),
         "show" => {}
         "cut" => cluster.cut_link(index)?,

@@ -2,6 +2,8 @@
 //! The client of the local agent's request socket.
 
 use crate::api::migrate::Migrated;
+use crate::api::reboot::RebootPlan;
+use crate::api::reboot::RebootRequest;
 use crate::api::RecallReport;
 use std::io;
 use std::os::fd::AsFd;
@@ -200,6 +202,27 @@ impl Client {
                 continue;
             }
             return Ok(frame.parse()?);
+        }
+    }
+
+    /// Plans a reboot, or with an ending carries it out, which returns no plan.
+    pub fn reboot(
+        mut self,
+        request: RebootRequest,
+        progress: impl FnMut(Progress),
+    ) -> Result<Option<RebootPlan>, Failure> {
+        match self.follow(&Request::Reboot(request), &[], progress)? {
+            Reply::Planned(plan) => Ok(Some(plan)),
+            Reply::Done => Ok(None),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Restores the work that was saved before this boot.
+    pub fn resume(mut self) -> Result<(), Failure> {
+        match self.follow(&Request::Resume, &[], drop)? {
+            Reply::Done => Ok(()),
+            other => Err(unexpected(other)),
         }
     }
 

@@ -65,6 +65,7 @@ pub mod checkpoint;
 mod recall;
 
 mod cluster;
+pub mod reboot;
 
 mod migrate_order;
 

@@ -141,6 +141,15 @@ impl Plan {
         self.goal != Goal::Host
     }
 
+    /// See [`pmig_host::workload::Workload::is_in_place`].
+    pub(crate) fn is_in_place(&self) -> bool {
+        let discovery = self
+            .member
+            .as_ref()
+            .and_then(|member| member.discovery.as_ref());
+        discovery.is_some_and(|found| found.workload.is_in_place)
+    }
+
     /// Returns what happens to ties. ssh cannot carry a relay, and `--home=always` is refused for that.
     pub(crate) fn home(&self) -> HomeMode {
         match self.request.home {

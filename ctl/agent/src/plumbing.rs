@@ -86,6 +86,14 @@ pub(crate) fn role(unit: &str) -> Option<&'static str> {
     (!is_work).then_some(role)
 }
 
+/// The services of the host that are work all the same if it only reboots: they run its users' tasks.
+pub const SCHEDULERS: [&str; 4] = ["cron", "crond", "anacron", "atd"];
+
+/// Returns whether a reboot that keeps the server's work starts the service `unit` anew.
+pub(crate) fn restarts_at_reboot(unit: &str) -> bool {
+    role(unit).is_some() && !SCHEDULERS.contains(&unit.trim_end_matches(".service"))
+}
+
 /// In doubt it does: a drain then refuses the mail server, and does not leave it behind.
 fn takes_mail_from_other_hosts() -> bool {
     let tables = [procfs::net::tcp(), procfs::net::tcp6()];

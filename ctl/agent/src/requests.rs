@@ -2,6 +2,7 @@
 //! Serves requests from `pmigctl` on a Unix socket. `SO_PEERCRED` identifies the caller: root may do everything, other
 //! users may only migrate, checkpoint and restore their own processes, and attach to their terminals.
 
+use crate::reboot;
 use pmig_proto::read_body;
 use pmig_relay::poll;
 use std::fs;
@@ -184,6 +185,9 @@ fn answer(
         (Request::Sever(pid), None) => pmig_ties::requests::sever(agent.as_ref(), pid).map(|()| Reply::Severed),
         (Request::Recall { is_dry, accepted }, None) => recall::home::run(agent, &stream, is_dry, &accepted).map(Reply::Recalled),
         (Request::Away, None) => away::list(agent).map(Reply::Away).map_err(pmig_proto::system_error("the ownership records")),
+        (Request::Reboot(request), None) if request.detaches => return reboot::save::detached(agent, &request, &mut stream),
+        (Request::Reboot(request), None) => reboot::save::serve(agent, &request, &stream),
+        (Request::Resume, None) => reboot::resume::serve(agent, &stream).map(|()| Reply::Done),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
             return peers::answer(

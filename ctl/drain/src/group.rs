@@ -30,8 +30,8 @@ pub struct Member {
     pub(crate) cgroup: String,
 }
 
-/// Returns the services and containers among the `roots` of the selected trees, and those that belong to them.
-pub fn find(roots: &[&ProcessFacts], config: &Config) -> io::Result<Vec<Member>> {
+/// Returns the services and containers among the `roots` of the selected trees, and those that belong to them by `config`.
+pub fn find(roots: &[&ProcessFacts], config: Option<&Config>) -> io::Result<Vec<Member>> {
     let (mut members, mut targets) = (Vec::new(), Vec::new());
     for root in roots {
         if is_in_container(&root.cgroup) {
@@ -65,7 +65,7 @@ pub fn find(roots: &[&ProcessFacts], config: &Config) -> io::Result<Vec<Member>>
 /// Returns the names of the workloads that belong to `member`, and of the services that its unit wants or is ordered after:
 /// an idle client has no connection to its server.
 pub fn links(member: &Target, config: &Config) -> io::Result<Vec<String>> {
-    let linked = belonging_to(std::slice::from_ref(member), config)?;
+    let linked = belonging_to(std::slice::from_ref(member), Some(config))?;
     let mut names: Vec<String> = linked.into_iter().map(|linked| linked.name).collect();
     if let Target::Unit(unit) = member {
         let words = |unit: &str, wanted| {

@@ -14,6 +14,7 @@ pub mod group;
 mod infrastructure;
 mod logins;
 
+pub mod work;
 mod workers;
 
 pub mod run;

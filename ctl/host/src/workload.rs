@@ -77,6 +77,9 @@ pub struct Workload {
     /// The node that has drained it temporarily, and may recall it. It is cleared when the workload is there again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returns_to: Option<String>,
+    /// Whether it waits in a checkpoint for the next boot of its host, whose files and addresses all stay. A job can too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_place: bool,
 }
 
 /// A service with a command such as `docker run` or `docker compose up`.

@@ -11,6 +11,7 @@ mod names;
 pub(crate) mod obstacles;
 pub(crate) mod output;
 pub(crate) mod progress;
+pub(crate) mod reboot;
 mod remedies;
 pub(crate) mod set_aside;
 mod shared;
@@ -294,6 +295,8 @@ pub(crate) enum Command {
     Resolve(ResolveArgs),
     /// Check this host's setup and, with --peer, its compatibility with another host
     Doctor(DoctorArgs),
+    /// Reboot this host, and restart none of its services, containers and jobs
+    Reboot(reboot::RebootArgs),
     /// Migrate all movable processes off a host
     Drain(DrainArgs),
     /// Accept incoming migrations again after a drain
@@ -315,6 +318,12 @@ pub(crate) enum Command {
     Completions(CompletionsArgs),
     /// Print the man page
     Man,
+    /// Take a step of the boot that follows `reboot`
+    #[command(hide = true)]
+    Boot {
+        /// The step
+        step: reboot::BootStep,
+    },
     /// Relay a connection from ssh to the local agent
     #[command(hide = true, name = ssh::RELAY_VERB)]
     Relay,

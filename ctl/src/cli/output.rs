@@ -46,7 +46,7 @@ pub(crate) fn print_failure(command: &str, failure: &Failure, json: bool) -> io:
     }
     let mut out = io::stderr().lock();
     write!(out, "pmigctl: {} [{}]", headline(failure), failure.code)?;
-    let has_sides = !matches!(command, "checkpoint" | "restore" | "slurm");
+    let has_sides = !matches!(command, "checkpoint" | "reboot" | "restore" | "slurm");
     if let Some(side) = failure.side.filter(|_| has_sides) {
         write!(out, " on the {side}")?;
     }

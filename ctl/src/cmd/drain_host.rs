@@ -352,7 +352,7 @@ impl Host for LocalHost<'_> {
         if !nix::unistd::geteuid().is_root() {
             return Ok(Vec::new());
         }
-        group::find(roots, &self.context.config.read()?)
+        group::find(roots, Some(&self.context.config.read()?))
             .map_err(pmig_proto::system_error("the services and containers"))
     }
 

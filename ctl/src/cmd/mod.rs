@@ -4,6 +4,7 @@
 mod agent;
 mod attach;
 mod balance;
+mod boot;
 mod cancel;
 mod check_login;
 mod checkpoint;
@@ -25,9 +26,12 @@ mod inspect;
 mod interrupt;
 mod man;
 mod migrate;
+mod next_kernel;
 mod nodes;
 mod ps;
 mod ranking;
+mod reboot;
+mod reboot_plan;
 mod recall_text;
 mod relay;
 mod resolve;
@@ -140,6 +144,8 @@ pub fn main() -> ExitCode {
             self_test::run_program(&name),
         ),
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments, verbose)),
+        Command::Reboot(arguments) => ("reboot", reboot::run(&context, &arguments, verbose)),
+        Command::Boot { step } => ("boot", boot::run(&context, step)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
         Command::Relay => (RELAY_VERB, relay::run(&context)),

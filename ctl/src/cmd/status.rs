@@ -8,6 +8,7 @@ use crate::cmd::table;
 use crate::cmd::ties;
 use pmig_agent::api::Away;
 use pmig_agent::client::Client;
+use pmig_agent::reboot::outcome::Outcome;
 use pmig_proto::ExitStatus;
 use pmig_proto::Forwarding;
 use pmig_proto::RelayFailure;
@@ -28,6 +29,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
         Vec::new()
     });
     let conflicts = set_aside::conflicts()?;
+    let reboot = Outcome::read()?;
     if context.json {
         #[derive(Serialize)]
         struct WithFailures<'a> {
@@ -39,6 +41,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
             conflicts: Vec<Conflict>,
             #[serde(skip_serializing_if = "Vec::is_empty")]
             away: Vec<Away>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            reboot: Option<Outcome>,
         }
         let report = &report;
         output::print_json(
@@ -48,9 +52,11 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
                 relay_failures,
                 conflicts,
                 away,
+                reboot,
             },
         )?;
     } else {
+        write!(io::stdout(), "{}", reboot.unwrap_or_default())?;
         write(&mut io::stdout(), &report)?;
         write_away(&mut io::stdout(), &away)?;
         ties::write_failures(&mut io::stdout(), &relay_failures)?;

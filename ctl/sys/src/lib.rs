@@ -11,6 +11,7 @@ pub mod atomic_file;
 pub mod file;
 pub mod file_changes;
 pub mod id_map;
+pub mod kexec;
 pub mod keyring;
 pub mod landlock;
 pub mod memory;

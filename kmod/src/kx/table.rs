@@ -7,6 +7,7 @@ use crate::kx::base::atomic::Full;
 use crate::kx::base::global::Global;
 use crate::kx::deadline;
 use crate::kx::deferred;
+use crate::kx::inet::Hold;
 use crate::kx::prelude::*;
 use crate::scope::Scope;
 use crate::session::Session;
@@ -22,6 +23,9 @@ static SCOPES: Global<Mutex<KVVec<Scope>>> = unsafe { Global::new() };
 // SAFETY: As above.
 static TRACKED: Global<Mutex<KVVec<usize>>> = unsafe { Global::new() };
 
+// SAFETY: As above.
+static GUARD: Global<Mutex<Option<Hold>>> = unsafe { Global::new() };
+
 static READY: Atomic<bool> = Atomic::new(false);
 
 /// Initializes the tables of sessions, scopes, requests and deadlines.
@@ -32,6 +36,7 @@ pub(crate) fn init() {
             SESSIONS.init(kernel::new_mutex!(KVVec::new()));
             SCOPES.init(kernel::new_mutex!(KVVec::new()));
             TRACKED.init(kernel::new_mutex!(KVVec::new()));
+            GUARD.init(kernel::new_mutex!(None));
             deferred::init();
             deadline::init();
         }
@@ -43,6 +48,7 @@ pub(crate) fn clear() {
     *SESSIONS.lock() = KVVec::new();
     *SCOPES.lock() = KVVec::new();
     *TRACKED.lock() = KVVec::new();
+    set_guard(None);
     deferred::clear();
     deadline::clear();
 }
@@ -60,4 +66,10 @@ pub(crate) fn with_scopes<T>(body: impl FnOnce(&mut KVVec<Scope>) -> T) -> T {
 /// Runs `body` with the addresses of the shmem mappings that have a tracker. No other lock is taken within.
 pub(super) fn with_tracked<T>(body: impl FnOnce(&mut KVVec<usize>) -> T) -> T {
     body(&mut TRACKED.lock())
+}
+
+/// Replaces the hold that belongs to no session. The old one passes on the packets that it has queued.
+pub(crate) fn set_guard(hold: Option<Hold>) {
+    let old = core::mem::replace(&mut *GUARD.lock(), hold);
+    drop(old);
 }

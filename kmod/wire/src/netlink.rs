@@ -76,7 +76,7 @@ wire_enum! {
         /// Makes this socket the owner of a committed `Session` that has none.
         Adopt = 17,
         /// Drops packets to and from `Addresses` until `Session` ends, so that nothing answers for connections that are
-        /// being migrated.
+        /// being migrated. With `Ports`, only the TCP and UDP packets of those ports.
         Hold = 18,
         /// Restores `Socket` from `Records`: an [`crate::inet::InetSocket`], then a [`crate::inet::TcpConnection`] for a
         /// socket in repair mode, or queued [`crate::inet::Datagram`]s, or an [`crate::inet::InetShutdown`], which later
@@ -134,6 +134,9 @@ wire_enum! {
         /// As `Recall` without `Program`, for a placeholder that an unprivileged user controls. It first gets the mm of the
         /// process `Tid`, which is killed. Fails with `EPERM` if it is traced, has used io_uring, or shares anything.
         Convert = 35,
+        /// Drops the packets of `Ports` at `Addresses` until the next such request, which has neither to end that. It needs no
+        /// session, and so covers a shutdown and a boot.
+        Guard = 36,
     }
 }
 
@@ -205,11 +208,22 @@ pub enum Attribute {
     Listener = 31,
     /// u32. The ID of a POSIX timer.
     TimerId = 32,
+    /// Bytes: a bitmap of [`PORTS_BYTES`], whose bits [`port_bit`] names.
+    Ports = 33,
 }
 
 impl Attribute {
     /// The highest number.
-    pub const MAX: u16 = Attribute::TimerId as u16;
+    pub const MAX: u16 = Attribute::Ports as u16;
+}
+
+/// The size of [`Attribute::Ports`]: a bit for each TCP port, and then one for each UDP port.
+pub const PORTS_BYTES: usize = 2 * (1 << 16) / 8;
+
+/// Returns the index of the byte of [`Attribute::Ports`] that has a port, and the mask of its bit.
+pub fn port_bit(is_udp: bool, port: u16) -> (usize, u8) {
+    let bit = usize::from(is_udp) << 16 | usize::from(port);
+    (bit >> 3, 1 << (bit & 7))
 }
 
 wire_enum! {

@@ -16,6 +16,7 @@ mod lifecycle;
 mod maintenance;
 mod memory;
 mod programs;
+mod reboot;
 mod recall;
 mod resets;
 mod rings;
@@ -52,6 +53,7 @@ pub(crate) fn cases() -> Vec<Case> {
         data::cases(),
         census::cases(),
         maintenance::cases(),
+        reboot::cases(),
         recall::cases(),
         drain::cases(),
         resets::cases(),

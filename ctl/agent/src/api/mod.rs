@@ -4,6 +4,7 @@
 pub mod checkpoint;
 pub mod cluster;
 pub mod migrate;
+pub mod reboot;
 
 use crate::api::checkpoint::CheckpointReport;
 use crate::api::checkpoint::CheckpointRequest;
@@ -79,6 +80,10 @@ pub enum Request {
     },
     /// List what has left this host.
     Away,
+    /// Save the server's work and reboot, or plan that. The answers are as for [`Request::Migrate`].
+    Reboot(reboot::RebootRequest),
+    /// Restore the work that was saved before this boot.
+    Resume,
 }
 
 impl Body for Request {
@@ -120,6 +125,10 @@ pub enum Reply {
     Recalled(RecallReport),
     /// What has left this host.
     Away(Vec<Away>),
+    /// The plan of a reboot.
+    Planned(reboot::RebootPlan),
+    /// The request has been carried out.
+    Done,
 }
 
 /// A service or container that has left this host, or a job that this host may recall.

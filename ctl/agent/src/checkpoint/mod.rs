@@ -4,11 +4,11 @@
 //! `pmigctl` opens the files and passes them, and the agent writes beside them with the caller's IDs. Keys never reach it.
 
 mod claims;
-mod output;
+pub(crate) mod output;
 mod prepare;
 pub(crate) mod requests;
-mod restore;
-mod restore_order;
-mod save;
+pub(crate) mod restore;
+pub(crate) mod restore_order;
+pub(crate) mod save;
 pub mod saved;
 pub(crate) mod schedules;

@@ -44,7 +44,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// How often a wait for storage checks for cancellation.
 const STEP: Duration = Duration::from_millis(50);
 
-pub(super) fn unwritable(error: io::Error) -> Failure {
+pub(crate) fn unwritable(error: io::Error) -> Failure {
     Failure::new(
         FailureCode::CheckpointUnwritable,
         format!("cannot write the checkpoint: {error}"),
@@ -53,7 +53,7 @@ pub(super) fn unwritable(error: io::Error) -> Failure {
 
 /// What a request has passed.
 #[derive(Debug)]
-pub(super) enum Sink {
+pub(crate) enum Sink {
     Stream(UnixStream),
     Folder(Folder),
 }

@@ -43,6 +43,7 @@ use pmig_resources::host_check;
 use pmig_resources::mounts::binds;
 use pmig_resources::mounts::saved_binds;
 use pmig_resources::private_copies::checkpoint::SavedFiles;
+use pmig_resources::siblings;
 use pmig_resources::ties;
 use pmig_resources::ties::checkpoint::CallerSetup;
 use pmig_runtime::container::image::EngineKind;
@@ -212,6 +213,10 @@ pub(super) fn prepare(
     if !request.clones {
         ensure_service_stopped(tree)?;
     }
+    if restore.group.is_none() {
+        // The checkpoint of a job that a reboot has not restored.
+        siblings::remnant::keep_links(&mut [&mut *tree]);
+    }
     found.extend(ties::checkpoint::unsaved(tree, &source::TIE_SEVERED));
     keep_own_addresses(tree)?;
     listing::add_missing_rules(tree);
@@ -342,7 +347,7 @@ fn ensure_service_stopped(tree: &Tree) -> Result<(), Failure> {
 /// Leaves the job's addresses alone if this host has them still, or again.
 fn keep_own_addresses(tree: &mut Tree) -> Result<(), Failure> {
     let moved: Vec<MovedAddress> = tree.host_addresses().copied().collect();
-    if !moved.is_empty() {
+    if !moved.is_empty() && !pmig_image::data::is_in_place(tree) {
         let here = addresses::all().map_err(system_error("addresses"))?;
         let is_here = |one: &MovedAddress| {
             here.iter()

@@ -13,6 +13,7 @@ use crate::checkpoint::output::Sink;
 use crate::checkpoint::restore::Restored;
 use crate::checkpoint::restore_order::Restore;
 use crate::checkpoint::save::Save;
+use crate::checkpoint::saved::Saved;
 use crate::checkpoint::schedules;
 use crate::host::common::first_pid;
 use crate::host::common::members;
@@ -125,6 +126,7 @@ pub(crate) fn checkpoint(
             user,
             cancel,
             is_periodic: false,
+            group: None,
         }
         .run(&sink, observer)
     })?;
@@ -189,8 +191,9 @@ pub(crate) fn restore(
             caller: &caller,
             mounts,
             cancel,
+            group: None,
         }
-        .run(chain, observer)
+        .run(|| Ok(Saved::open(chain)?), observer)
     })?;
     claims::prune(agent, user);
     if let Some(folder) = folder

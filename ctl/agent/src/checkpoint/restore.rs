@@ -42,7 +42,7 @@ use pmig_state::checkpoint::feed::feed;
 use pmig_state::checkpoint::put_back;
 use pmig_sys::credentials;
 use pmig_ties::caller::CallerDeputy;
-use std::fs::File;
+
 use std::io;
 use std::io::BufWriter;
 use std::os::unix::net::UnixStream;
@@ -50,23 +50,28 @@ use std::thread;
 use std::time::Duration;
 
 /// A job that runs again. Its memory may still be loading.
-pub(super) struct Restored {
-    pub(super) id: MigrationId,
-    pub(super) job: Process,
-    pub(super) summary: Summary,
-    pub(super) report: RestoreReport,
-    pub(super) deputy: Option<(CallerDeputy, CallerSetup)>,
+pub(crate) struct Restored {
+    pub(crate) id: MigrationId,
+    pub(crate) job: Process,
+    pub(crate) summary: Summary,
+    pub(crate) report: RestoreReport,
+    pub(crate) deputy: Option<(CallerDeputy, CallerSetup)>,
 }
 
 impl Restore<'_> {
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
-        chain: Vec<File>,
+        open: impl FnOnce() -> Result<Saved, Failure>,
         observer: Observer<'_>,
     ) -> Result<Restored, Failure> {
         let (agent, begin) = (self.agent, realtime_ns());
-        agent.options.cordon.ensure_lifted()?;
-        let id = MigrationId::random().map_err(failure(FailureCode::SystemError))?;
+        let id = match self.group {
+            Some(member) => member.id,
+            None => {
+                agent.options.cordon.ensure_lifted()?;
+                MigrationId::random().map_err(failure(FailureCode::SystemError))?
+            }
+        };
         let _active = agent.registry.begin(
             id,
             Role::Destination,
@@ -77,11 +82,12 @@ impl Restore<'_> {
         let _span = tracing::info_span!("restore", %id).entered();
         let mut phases = Phases::new(agent, Role::Destination, id, self.cancel.clone(), observer);
         // Damage that showed only after the thaw would cost the claim, and the job would have changed its files.
-        let mut saved = phases.run(Phase::Negotiate, |_| Ok(Saved::open(chain)?))?;
+        let mut saved = phases.run(Phase::Negotiate, |_| open())?;
         let mut claims = Claims::check(agent, &saved, self.request, self.folder, self.user)?;
         let prepared = phases.run(Phase::Admit, |_| {
             prepare(self, &mut saved, claims.was_restored)
         })?;
+        self.await_group()?;
         let (vessel, rebuilt) = self.build(id, &saved, &prepared, &mut phases)?;
         let mut notes = rebuilt.notes.clone();
         if self.request.caller.is_some() && prepared.caller.is_none() {
@@ -116,7 +122,16 @@ impl Restore<'_> {
                 let _user = credentials::assume(user.as_ref())?;
                 put_back::apply(&prepared.rewinds, &saved.checkpoint)
             };
-            act(self.user, rewind).map_err(failure(FailureCode::RestoreFailed))
+            act(self.user, rewind).map_err(failure(FailureCode::RestoreFailed))?;
+            let Some(member) = self.group else {
+                return Ok(());
+            };
+            self.await_group()?;
+            parked.prepare_thaw()?;
+            member.group.lead(member.index, self.cancel, || {
+                (member.release)();
+                Ok(())
+            })
         });
         if let Err(failure) = committed {
             return parked.kill().and(Err(failure));
@@ -140,6 +155,12 @@ impl Restore<'_> {
             report,
             deputy: deputy.zip(prepared.caller),
         })
+    }
+
+    fn await_group(&self) -> Result<(), Failure> {
+        self.group
+            .map_or(Ok(true), |member| member.group.agree(true, self.cancel))
+            .map(drop)
     }
 
     fn build(
@@ -174,20 +195,45 @@ impl Restore<'_> {
             ..ArrivalPlan::new(id, &captured.records, allowance)
         };
         let mut vessel = phases.run(Phase::Prepare, |_| {
-            agent.machine.destination(&plan, container)
+            let turn = self.group.filter(|member| member.takes_turn);
+            turn.map_or(Ok(()), |member| {
+                member.group.wait_for_turn(member.index, self.cancel)
+            })?;
+            let vessel = agent.machine.destination(&plan, container)?;
+            turn.inspect(|member| member.group.end_turn());
+            Ok(vessel)
         })?;
+        // Before the vessel is dropped, which fails the members that wait for its sockets.
+        let rebuilt = self
+            .fill(id, vessel.as_mut(), saved, prepared, phases)
+            .inspect_err(|_| {
+                self.group.inspect(|member| member.group.fail(member.index));
+            })?;
+        Ok((vessel, rebuilt))
+    }
+
+    fn fill(
+        &self,
+        id: MigrationId,
+        vessel: &mut dyn Destination,
+        saved: &Saved,
+        prepared: &Prepared,
+        phases: &mut Phases<'_>,
+    ) -> Result<Ready, Failure> {
+        self.await_group()?;
         phases.run(Phase::Capture, |_| {
             if let Some(files) = &prepared.private_copies {
                 let open = |id| files.open(&saved.checkpoint, &saved.tree, id).map(Some);
                 let mut server = Server::default();
                 vessel.fetch_private_copies(&mut |request| server.reply(request, open))?;
             }
-            vessel.build(captured, None)
+            vessel.build(&prepared.captured, None)
         })?;
-        agent.registry.set_pid(id, Role::Destination, vessel.pid());
-        phases.run(Phase::Transfer, |_| self.load(vessel.as_mut(), saved))?;
-        let rebuilt = phases.run(Phase::Rebuild, |_| vessel.rebuild(Vec::new()))?;
-        Ok((vessel, rebuilt))
+        self.agent
+            .registry
+            .set_pid(id, Role::Destination, vessel.pid());
+        phases.run(Phase::Transfer, |_| self.load(vessel, saved))?;
+        phases.run(Phase::Rebuild, |_| vessel.rebuild(Vec::new()))
     }
 
     /// Gives the vessels their files and pages.

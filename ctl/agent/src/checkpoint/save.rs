@@ -106,26 +106,46 @@ fn is_visitor(pid: u32) -> io::Result<bool> {
     Ok(mounts.contains(&format!(" fuse.{FUSE_SUBTYPE}")))
 }
 
+/// The part of a checkpoint in a group that has one freeze and one commit.
+pub(crate) trait Membership {
+    fn id(&self) -> MigrationId;
+
+    fn group(&self) -> &Group;
+
+    /// Completes the plan of a checkpoint that is alone.
+    fn plan(&self, alone: Plan) -> Plan;
+
+    /// Returns when the group is to be frozen.
+    fn await_freeze(&self) -> Result<(), Failure>;
+
+    /// Passes the commit point for the frozen processes in `records`, whose checkpoint is on storage, and ends them.
+    fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure>;
+}
+
 /// One checkpoint to take.
-pub(super) struct Save<'a> {
-    pub(super) agent: &'a Agent,
-    pub(super) request: &'a CheckpointRequest,
+pub(crate) struct Save<'a> {
+    pub(crate) agent: &'a Agent,
+    pub(crate) request: &'a CheckpointRequest,
     /// The first process.
-    pub(super) job: &'a Process,
-    pub(super) user: Option<&'a User>,
-    pub(super) cancel: &'a Cancel,
+    pub(crate) job: &'a Process,
+    pub(crate) user: Option<&'a User>,
+    pub(crate) cancel: &'a Cancel,
     /// Whether it gives way to any other request for the same process.
-    pub(super) is_periodic: bool,
+    pub(crate) is_periodic: bool,
+    pub(crate) group: Option<&'a dyn Membership>,
 }
 
 impl Save<'_> {
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
         sink: &Sink,
         observer: Observer<'_>,
     ) -> Result<CheckpointReport, Failure> {
         let (begin, registry, pid) = (Instant::now(), &self.agent.registry, self.job.pid);
-        let id = MigrationId::random().map_err(failure(FailureCode::SystemError))?;
+        let id = self
+            .group
+            .map_or_else(MigrationId::random, |member| Ok(member.id()));
+        let id = id.map_err(failure(FailureCode::SystemError))?;
         registry.wait_for_rollback(Role::Source, pid);
         let active = registry.begin(id, Role::Source, pid, PEER.to_owned(), self.cancel.clone())?;
         if self.is_periodic {
@@ -133,7 +153,13 @@ impl Save<'_> {
         }
         let _span = tracing::info_span!("checkpoint", %id, pid).entered();
         let mut phases = Phases::new(self.agent, Role::Source, id, self.cancel.clone(), observer);
-        let mut survey = phases.run(Phase::Admit, |_| self.admit())?;
+        let mut survey = phases.run(Phase::Admit, |_| match self.group.map(Membership::group) {
+            Some(group) => {
+                let survey = group.survey(|| self.admit())?;
+                group.agree(true, self.cancel).map(|_| survey)
+            }
+            None => self.admit(),
+        })?;
         let (mut output, baseline) =
             Output::begin(sink, self.request, self.job, &self.agent.checkpoints)?;
         let owner = self.owner_for_restore(&output)?;
@@ -165,6 +191,13 @@ impl Save<'_> {
         })
     }
 
+    /// Runs the checks of the checkpoint and of its restore, and changes nothing.
+    pub(crate) fn check(&self) -> Result<Survey, Failure> {
+        let survey = self.admit()?;
+        self.try_restore(own_tree(&survey.records)?, None)?;
+        Ok(survey)
+    }
+
     fn plan(&self) -> Plan {
         let request = MigrateRequest {
             home: HomeMode::Sever,
@@ -172,7 +205,7 @@ impl Save<'_> {
             copy_dirs: self.request.settings.copy_dirs.clone(),
             ..MigrateRequest::of(self.request.target.clone())
         };
-        Plan {
+        let alone = Plan {
             goal: Goal::Checkpoint {
                 stops: self.request.stops,
             },
@@ -183,6 +216,10 @@ impl Save<'_> {
             },
             user: self.user.cloned(),
             ..Plan::new(request)
+        };
+        match self.group {
+            Some(member) => member.plan(alone),
+            None => alone,
         }
     }
 
@@ -233,7 +270,12 @@ impl Save<'_> {
                     !self.request.settings.severs,
                 )?));
             }
-            if self.request.stops && mode == CaptureMode::Running && tree.container.is_none() {
+            // A group has the orphans as members of their own.
+            if self.request.stops
+                && mode == CaptureMode::Running
+                && tree.container.is_none()
+                && self.group.is_none()
+            {
                 let orphans = detached_helpers::left_behind(&tree)
                     .map_err(pmig_proto::system_error("the orphans of the job"))?;
                 all.extend(reports(&orphans));
@@ -318,7 +360,7 @@ impl Save<'_> {
             .try_clone()
             .and_then(|to| Writer::new(Box::new(to), id, baseline, cache));
         let mut writer = writer.map_err(unwritable)?;
-        let departure = match stops && self.user.is_none() {
+        let departure = match stops && self.user.is_none() && self.group.is_none() {
             true => switchover::suspend(agent, id, &own_tree(&survey.records)?, "a checkpoint")?,
             false => None,
         };
@@ -327,19 +369,21 @@ impl Save<'_> {
             source.prepare()?;
             Ok((source, self.summary(survey)?))
         })?;
-        if !stops {
+        if !stops || self.group.is_some() {
             phases.run(Phase::Precopy, |phases| {
                 self.precopy(source.as_mut(), &mut writer, survey, phases)
             })?;
         }
         writer.hurry();
+        self.group.map_or(Ok(()), Membership::await_freeze)?;
+        let alone = Group::new(vec![self.cancel.clone()]);
         let (attempts, frozen_notes) = (Cell::new(0), Cell::new(Vec::new()));
         let freeze = Freeze {
             deadline: agent.options.freeze_deadline,
             listing_limit: retry::LISTING_LIMIT,
             cancel: self.cancel,
             leaves_behind: None,
-            group: &Group::new(vec![self.cancel.clone()]),
+            group: self.group.map_or(&alone, Membership::group),
             judge: &|records| {
                 let mut obstacles = agent.machine.admit(records)?;
                 if attempts.replace(attempts.get() + 1) < LISTING_ATTEMPTS {
@@ -366,14 +410,15 @@ impl Save<'_> {
         };
         let downtime_us = u64::try_from((realtime_ns() - summary.frozen_at_ns) / 1000).unwrap_or(0);
         let summary = serde_json::to_vec(&summary).map_err(failure(FailureCode::SystemError))?;
+        let description = Description {
+            summary,
+            ..description
+        };
         let (bytes, baseline) = phases.run(Phase::Commit, |_| {
-            let description = Description {
-                summary,
-                ..description
-            };
             let finished = writer.finish(&description).map_err(unwritable)?;
             output.sync(self.cancel)?;
-            if stops {
+            // A group has had its trial, which would read all its memory again in the pause.
+            if stops && self.group.is_none() {
                 let tree = match output.chain()? {
                     Some(chain) => Saved::open(chain)?.tree,
                     None => own_tree(&description.records)?,
@@ -383,11 +428,15 @@ impl Save<'_> {
             Ok(finished)
         })?;
         self.cancel.seal()?;
-        match frozen {
-            Some(source) => survey
+        match (frozen, self.group) {
+            (Some(source), Some(member)) => {
+                output.publish()?;
+                member.commit(source, &description.records)?;
+            }
+            (Some(source), None) => survey
                 .obstacles
                 .extend(self.stop(id, source, departure, output, phases)?),
-            None => output.publish()?,
+            (None, _) => output.publish()?,
         }
         output.rotate(&agent.checkpoints, baseline);
         Ok((bytes, downtime_us))

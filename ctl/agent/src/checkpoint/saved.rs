@@ -87,7 +87,7 @@ impl DeferredRisk {
 }
 
 /// The contents of a checkpoint.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Saved {
     /// Its pages.
     pub checkpoint: Arc<Checkpoint>,

@@ -332,6 +332,7 @@ impl Schedule {
             user,
             cancel: &cancel,
             is_periodic: true,
+            group: None,
         };
         save.run(&Sink::Folder(folder), &|_| {}).map(drop)
     }

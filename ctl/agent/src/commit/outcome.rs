@@ -107,7 +107,8 @@ impl Doubt {
         }
         let in_doubt = |text| Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown);
         let group = || agent.journal.group(self.migration, &self.entry);
-        let has_siblings = group().len() > 1;
+        // The checkpoints of a group have met before.
+        let has_siblings = group().len() > 1 && self.entry.peer.host != PEER;
         if has_siblings {
             let prepare = || {
                 self.parked

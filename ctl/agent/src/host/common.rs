@@ -18,6 +18,7 @@ use pmig_resources::codec::tree::TreeCodec;
 use pmig_resources::vdso;
 use pmig_runtime::targets;
 use pmig_sys::kernel::Kernel;
+use pmig_sys::net::ports::Ports;
 use pmig_sys::setns;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::inet::OUTSIDE;
@@ -88,11 +89,12 @@ pub(crate) fn enter(view: Option<&NamespaceView>) -> Result<Option<NamespaceView
 }
 
 /// Blocks packets to and from `addresses`: in the calling thread's network namespace, or in the host's for those marked
-/// `OUTSIDE`.
+/// `OUTSIDE`. With `ports`, the host keeps its other ports, in a `tree` that is in place.
 pub(crate) fn block_packets(
     kernel: &mut dyn Kernel,
     session: u32,
     addresses: &[MovedAddress],
+    (tree, ports): (&Tree, Option<&Ports>),
 ) -> Result<(), Failure> {
     let (outside, own): (Vec<_>, Vec<_>) = addresses
         .iter()
@@ -102,11 +104,11 @@ pub(crate) fn block_packets(
             .map(pmig_image::inet::mapped)
             .collect::<Vec<_>>()
     });
-    kernel.hold(session, &own)?;
+    kernel.hold(session, &own, ports.filter(|_| tree.network.is_none()))?;
     if outside.is_empty() {
         return Ok(());
     }
-    let held = setns::outside(|| Ok(kernel.hold(session, &outside)));
+    let held = setns::outside(|| Ok(kernel.hold(session, &outside, ports)));
     Ok(held.map_err(pmig_proto::system_error("the host's network namespace"))??)
 }
 

@@ -49,12 +49,15 @@ pub struct Linked {
 }
 
 /// Returns the services and root's containers among `targets`, and then those that belong to them.
-pub fn belonging_to(targets: &[Target], config: &Config) -> io::Result<Vec<Linked>> {
+/// Without a `config`, only the other containers of a pod do.
+pub fn belonging_to(targets: &[Target], config: Option<&Config>) -> io::Result<Vec<Linked>> {
     let mut search = Search::default();
     for target in targets {
         search.add(target, None)?;
     }
-    search.extend(config, &[], &|name| config.data(name))?;
+    if let Some(config) = config {
+        search.extend(config, &[], &|name| config.data(name))?;
+    }
     Ok(search.into_members())
 }
 

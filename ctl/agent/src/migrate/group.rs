@@ -50,6 +50,8 @@ struct State {
     /// The records of the frozen members.
     captures: Vec<Arc<[u8]>>,
     decisions: Vec<(MigrationId, Entry)>,
+    /// How many members wait for the record.
+    decided: usize,
     recorded: Option<Result<(), Unrecorded>>,
 }
 
@@ -81,29 +83,8 @@ impl Group {
         if let [token] = group.tokens.as_slice() {
             return Ok(vec![migrate(&group, 0, token)?]);
         }
-        let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
-        let member = |index, token| {
-            let result = panic::catch_unwind(AssertUnwindSafe(|| migrate(&group, index, token)));
-            result
-                .map_err(panicked)
-                .and_then(|result| result)
-                .inspect_err(|_| group.fail(index))
-        };
-        let results: Vec<_> = thread::scope(|scope| {
-            let start = |(index, token)| {
-                let started =
-                    thread::Builder::new().spawn_scoped(scope, move || member(index, token));
-                started
-                    .map_err(pmig_proto::system_error("a thread"))
-                    .inspect_err(|_| group.fail(index))
-            };
-            let threads: Vec<_> = group.tokens.iter().enumerate().map(start).collect();
-            threads
-                .into_iter()
-                .map(|one| one?.join().map_err(panicked)?)
-                .collect()
-        });
-        let failed = lock(&group.state).failure;
+        let results = group.each(|index, token| migrate(&group, index, token));
+        let failed = group.first_failure();
         let Some(mut first) = failed.and_then(|index| results[index].clone().err()) else {
             return results.into_iter().collect();
         };
@@ -135,9 +116,52 @@ impl Group {
         Err(first)
     }
 
-    /// Turns the random `id` into that of a member.
-    pub(super) fn join(&self, id: MigrationId) -> MigrationId {
-        siblings::join(id, *lock(&self.state).first.get_or_insert(id))
+    /// Runs `work` for all members at once, with the index and the token of each. Returns their results in order.
+    pub(crate) fn each<T: Send>(
+        &self,
+        work: impl Fn(usize, &Cancel) -> Result<T, Failure> + Sync,
+    ) -> Vec<Result<T, Failure>> {
+        let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
+        let member = |index, token| {
+            let result = panic::catch_unwind(AssertUnwindSafe(|| work(index, token)));
+            result
+                .map_err(panicked)
+                .and_then(|result| result)
+                .inspect_err(|_| self.fail(index))
+        };
+        thread::scope(|scope| {
+            let start = |(index, token)| {
+                let started =
+                    thread::Builder::new().spawn_scoped(scope, move || member(index, token));
+                started
+                    .map_err(pmig_proto::system_error("a thread"))
+                    .inspect_err(|_| self.fail(index))
+            };
+            let threads: Vec<_> = self.tokens.iter().enumerate().map(start).collect();
+            threads
+                .into_iter()
+                .map(|one| one?.join().map_err(panicked)?)
+                .collect()
+        })
+    }
+
+    /// Returns the index of the member that has failed first. The failures of the others may follow from that.
+    pub(crate) fn first_failure(&self) -> Option<usize> {
+        lock(&self.state).failure
+    }
+
+    /// Returns a random ID for a member.
+    pub(crate) fn new_id(&self) -> Result<MigrationId, Failure> {
+        let id = MigrationId::random().map_err(|error| {
+            Failure::new(
+                FailureCode::SystemError,
+                format!("getrandom failed: {error}"),
+            )
+        })?;
+        Ok(siblings::join(
+            id,
+            *lock(&self.state).first.get_or_insert(id),
+        ))
     }
 
     /// Returns the number of its members.
@@ -146,13 +170,13 @@ impl Group {
     }
 
     /// Runs one survey at a time. Each new thread looks like a fork to the others, which would freeze their processes to be sure.
-    pub(super) fn survey<T>(&self, survey: impl FnOnce() -> T) -> T {
+    pub(crate) fn survey<T>(&self, survey: impl FnOnce() -> T) -> T {
         let _turn = lock(&self.surveying);
         survey()
     }
 
     /// Waits until `count` members have called [`Self::end_turn`].
-    pub(super) fn wait_for_turn(&self, count: usize, cancel: &Cancel) -> Result<(), Failure> {
+    pub(crate) fn wait_for_turn(&self, count: usize, cancel: &Cancel) -> Result<(), Failure> {
         let mut state = lock(&self.state);
         while state.prepared < count {
             cancel.check()?;
@@ -161,7 +185,7 @@ impl Group {
         Ok(())
     }
 
-    pub(super) fn end_turn(&self) {
+    pub(crate) fn end_turn(&self) {
         lock(&self.state).prepared += 1;
         self.changed.notify_all();
     }
@@ -178,7 +202,7 @@ impl Group {
     }
 
     /// Stops the other members, since that at `index` is about to return a failure.
-    pub(super) fn fail(&self, index: usize) {
+    pub(crate) fn fail(&self, index: usize) {
         let mut state = lock(&self.state);
         let first = *state.failure.get_or_insert(index);
         // Until then the others go on, so that all refusals are found at once.
@@ -229,20 +253,44 @@ impl Group {
         }
     }
 
+    /// Waits until all members have got here, and the one at `index` 0 has done `work`.
+    pub(crate) fn lead(
+        &self,
+        index: usize,
+        cancel: &Cancel,
+        work: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.agree(true, cancel)?;
+        if index == 0 {
+            work()?;
+        }
+        self.agree(true, cancel).map(drop)
+    }
+
     /// Records a decision together with those of all other members, or not at all. The module has committed its session.
     pub(super) fn record(
         &self,
         journal: &Journal,
         decision: (MigrationId, Entry),
     ) -> Result<(), Unrecorded> {
-        let mut state = lock(&self.state);
-        state.decisions.push(decision);
-        if state.decisions.len() == self.size() && state.failure.is_none() {
-            let written = journal.write_all(&state.decisions);
-            state.recorded = Some(written.map_err(|error| Unrecorded {
+        lock(&self.state).decisions.push(decision);
+        self.record_with(|decisions| {
+            journal.write_all(decisions).map_err(|error| Unrecorded {
                 failure: error.into(),
                 may_exist: journal.is_broken(),
-            }));
+            })
+        })
+    }
+
+    /// Has the last member that gets here `write` the record for all, unless one has failed.
+    pub(crate) fn record_with(
+        &self,
+        write: impl FnOnce(&[(MigrationId, Entry)]) -> Result<(), Unrecorded>,
+    ) -> Result<(), Unrecorded> {
+        let mut state = lock(&self.state);
+        state.decided += 1;
+        if state.decided == self.size() && state.failure.is_none() {
+            state.recorded = Some(write(&state.decisions));
             self.changed.notify_all();
         }
         loop {
@@ -300,10 +348,7 @@ mod tests {
                     peer,
                     peer_journal: journal.id(),
                 };
-                let recorded = group.record(
-                    &journal,
-                    (group.join(MigrationId::random().expect("an ID")), entry),
-                );
+                let recorded = group.record(&journal, (group.new_id().expect("an ID"), entry));
                 recorded
                     .map(|()| Migrated::default())
                     .map_err(|unrecorded| unrecorded.failure)

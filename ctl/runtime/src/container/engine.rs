@@ -119,6 +119,11 @@ pub(crate) trait Engine {
         Ok(())
     }
 
+    /// Starts a [kept](crate::container::image::Storage::Kept) container with its own command, unless it runs.
+    fn start(&self, _id: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Returns whether the process `monitor` waits for the init of this container.
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool>;
 

@@ -7,6 +7,7 @@
 use crate::container::engine::Engine;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::workspace::Workspace;
@@ -26,7 +27,7 @@ pub(crate) fn entry(container: &ContainerImage) -> Option<String> {
         container.engine,
         EngineKind::Docker | EngineKind::Podman | EngineKind::Rootless(_)
     );
-    (has_names && container.unit.is_none())
+    (has_names && container.unit.is_none() && container.storage != Storage::Kept)
         .then(|| format!("{PREFIX}{}/{}", container.image, container.name))
 }
 

@@ -217,14 +217,19 @@ impl ContainerImage {
         }
     }
 
-    /// Has it go into a checkpoint.
-    pub fn stay(&mut self) {
+    /// Has it go into a checkpoint. If that is restored `in_place`, the container is only stopped.
+    pub fn stay(&mut self, in_place: bool) {
         self.is_attached = false;
         if !self.siblings.is_empty() {
             self.odd = Some("a checkpoint would lack the other containers of its pod".to_owned());
         }
-        if self.engine.is_system() {
+        if self.engine.is_system() || in_place && self.engine == EngineKind::Docker {
             self.storage = Storage::Kept;
+        } else if in_place {
+            self.odd = Some(format!(
+                "a reboot keeps no container of {}",
+                self.engine.name()
+            ));
         }
     }
 

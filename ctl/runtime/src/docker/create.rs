@@ -216,7 +216,7 @@ fn request(old: &Value, image: &str, is_attached: bool) -> io::Result<Value> {
 }
 
 /// Pairs the addresses that differ between the containers `old` and `new`.
-fn changed_addresses(old: &Value, new: &Value) -> io::Result<Vec<(IpAddr, IpAddr)>> {
+pub(super) fn changed_addresses(old: &Value, new: &Value) -> io::Result<Vec<(IpAddr, IpAddr)>> {
     let mut changed = Vec::new();
     for (name, before) in json::members(old, NETWORKS) {
         let after = &new["NetworkSettings"]["Networks"][name];

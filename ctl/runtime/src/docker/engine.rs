@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for Docker.
 
+use super::kept;
 use crate::container::directories::Data;
 use crate::container::directories::DataDirectory;
 use crate::container::engine;
@@ -13,6 +14,7 @@ use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::log;
@@ -134,12 +136,18 @@ impl Engine for Docker {
     }
 
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
-        inspect::obstacle(one)
-            .unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
+        match one.storage {
+            Storage::Kept => kept::obstacle(one),
+            _ => inspect::obstacle(one),
+        }
+        .unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
     }
 
     fn export(&self, own: &mut Container, _: &Path) -> io::Result<Vec<u8>> {
-        Ok(create::export(own, false)?.0)
+        match own.image.storage {
+            Storage::Kept => kept::export(&own.image.id),
+            _ => Ok(create::export(own, false)?.0),
+        }
     }
 
     fn export_streamed(
@@ -170,7 +178,10 @@ impl Engine for Docker {
         networks: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        create::create(*self, one, &parts, networks, workspace)
+        match one.storage {
+            Storage::Kept => kept::start_placeholder(one, parts.archive, workspace),
+            _ => create::create(*self, one, &parts, networks, workspace),
+        }
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {
@@ -205,6 +216,10 @@ impl Engine for Docker {
             true => api::call_if_known(&format!("POST /containers/{id}/start")).map(drop),
             false => Ok(()),
         }
+    }
+
+    fn start(&self, id: &str) -> io::Result<()> {
+        kept::start(id)
     }
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
@@ -250,6 +265,9 @@ impl Engine for Docker {
     }
 
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        if kept::is_kept(owned) {
+            return Ok(Data::default());
+        }
         let container = api::inspect(id)?;
         // The anonymous ones too.
         let mounted = container
@@ -287,6 +305,9 @@ impl Engine for Docker {
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
+        if kept::is_kept(volumes) {
+            return kept::stop(id);
+        }
         match api::call_if_known(&format!("DELETE /containers/{id}?force=1&v=1")) {
             // Docker is removing it by itself, for `--rm`.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {

@@ -14,6 +14,7 @@ pub(crate) mod engine;
 mod foreground;
 pub(crate) mod image;
 mod inspect;
+mod kept;
 mod layer;
 mod networks;
 mod provisions;

@@ -210,6 +210,13 @@ impl Engine for Incus {
         }
     }
 
+    fn start(&self, id: &str) -> io::Result<()> {
+        match once_stopped(id)?.is_some_and(|own| own["status"] != "Stopped") {
+            true => Ok(()),
+            false => Instance::of(id)?.set_state("start"),
+        }
+    }
+
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
         Ok(monitor::directory_of(monitor)?.as_deref() == Some(Path::new(id)))
     }

@@ -5,6 +5,7 @@ pub(crate) mod adapter;
 pub mod attach;
 pub mod data;
 pub mod exec;
+pub mod kept;
 pub mod ownership;
 pub mod ports;
 pub mod removal;

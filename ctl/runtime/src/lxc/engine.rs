@@ -342,11 +342,15 @@ impl Engine for Lxc {
     }
 
     fn revive(&self, id: &str, policy: &str) -> io::Result<()> {
+        match policy == AUTO && config::read(Path::new(id))?.is_some() {
+            true => self.start(id),
+            false => Ok(()),
+        }
+    }
+
+    fn start(&self, id: &str) -> io::Result<()> {
         let directory = Path::new(id);
-        if policy == AUTO
-            && config::read(directory)?.is_some()
-            && monitor::find(|own| own == directory)?.is_none()
-        {
+        if monitor::find(|own| own == directory)?.is_none() {
             command::run_within(
                 &mut config::tool("lxc-start", directory),
                 "lxc-start",

@@ -134,7 +134,7 @@ impl Runtime for Systemd {
             // Only a checkpoint of 0.17.0 does not have the files of a transient unit.
             (None, None, _) => Ok(Some(Found::new(&SERVICE_MISSING, name))),
             (None, ..) => Ok(Some(Found::new(&SERVICE_UNAVAILABLE, name))),
-            (_, Some(unit), Some(workload)) => {
+            (_, Some(unit), Some(workload)) if !workload.is_in_place => {
                 obstacles::difference(name, unit, workload).map_err(failed)
             }
             _ => Ok(None),

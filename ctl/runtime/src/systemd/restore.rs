@@ -301,6 +301,8 @@ impl StandbyService {
                 None => "",
             };
             let shared = match runtime_directory::settings(name)? {
+                // Its files came with the boot, and the restore may take another attempt.
+                "" if workload.is_in_place => "[Service]\nRuntimeDirectoryPreserve=yes\n",
                 "" if is_transient => "[Service]\nRuntimeDirectoryPreserve=restart\n",
                 shared => shared,
             };
@@ -524,6 +526,19 @@ pub(crate) fn clean_up(claimed: &[String]) {
             }
         }
     }
+}
+
+/// Starts the fenced service `name` with its own commands, unless it runs. It finds no runtime files that a boot would not leave.
+pub fn start_afresh(name: &str) -> io::Result<()> {
+    if !is_inactive(name)? {
+        return Ok(());
+    }
+    if Manager::of(name) == Manager::System && runtime_directory::settings(name)?.is_empty() {
+        for directory in runtime_directories(name)? {
+            fs::remove_dir_all(directory).unless_gone()?;
+        }
+    }
+    fence::queue_start(name)
 }
 
 #[cfg(test)]

@@ -145,6 +145,7 @@ pub fn differs_in(
             Some(Rule::Log { .. }) => true,
             // A mapping beyond the end of the file would raise `SIGBUS`.
             Some(Rule::HostCache) => status.size >= size,
+            _ if data::is_in_place(tree) => may_change_in_place(tree, open, status),
             _ if status.size != size => false,
             Some(Rule::Contents(fingerprint)) => {
                 !matters_as_inode(tree, open)
@@ -154,6 +155,20 @@ pub fn differs_in(
             _ => data::is_replicated(tree, &open.path),
         };
     (!will_do).then_some(difference)
+}
+
+/// Returns whether others may have changed a file during a reboot, as they may at any time: the processes only read it or append
+/// to it, and their mappings still have their pages.
+fn may_change_in_place(tree: &Tree, open: &OpenFile, status: &Status) -> bool {
+    let uses = tree.uses();
+    let mut all = tree
+        .files
+        .iter()
+        .filter(|file| file.object() == open.object());
+    all.all(|file| {
+        (!file.is_writable() || file.has(open::APPEND))
+            && (uses.vmas(file.id()).is_empty() || status.size >= file.file.size.get())
+    })
 }
 
 /// Returns whether the processes write or lock the file, so that no equal one with another mtime will do.

@@ -16,13 +16,21 @@ pub fn root_workload(tree: &Tree) -> Option<&Workload> {
     workload(tree).filter(|_| tree.container_user().is_none())
 }
 
+/// See [`Workload::is_in_place`].
+pub fn is_in_place(tree: &Tree) -> bool {
+    workload(tree).is_some_and(|workload| workload.is_in_place)
+}
+
 /// Returns its data.
 pub fn items(tree: &Tree) -> &[DataItem] {
     workload(tree).map_or(&[], |workload| &workload.items)
 }
 
-/// Returns whether `path`, as the processes see it, is in their data.
+/// Returns whether `path`, as the processes see it, is in their data. In place, all files of the host are.
 pub fn is_replicated(tree: &Tree, path: &[u8]) -> bool {
+    if is_in_place(tree) {
+        return !tree.is_private(path);
+    }
     let path = path_of(path);
     items(tree).iter().any(|item| {
         item.seen_at.iter().any(|root| {

@@ -36,9 +36,9 @@ pub fn has_addresses(tree: &Tree) -> bool {
     !tree.inet_sockets.is_empty() || tree.has_siblings() || !group(tree).is_empty()
 }
 
-/// Returns whether it is the one member that removes and assigns the host's addresses.
+/// Returns whether it is the one member that removes and assigns the host's addresses. In place, none does.
 pub fn assigns_addresses(tree: &Tree) -> bool {
-    index(tree).map_or(!tree.is_follower(), |index| index == 0)
+    !data::is_in_place(tree) && index(tree).map_or(!tree.is_follower(), |index| index == 0)
 }
 
 /// Returns the host's addresses that move.

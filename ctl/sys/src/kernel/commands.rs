@@ -9,6 +9,7 @@ use super::ModuleInfo;
 use super::PageTotals;
 use super::Recall;
 use super::SessionInfo;
+use crate::net::ports::Ports;
 use pmig_proto::MigrationId;
 use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Attribute;
@@ -409,10 +410,32 @@ pub trait Kernel: Send + fmt::Debug {
     }
 
     /// Drops packets to and from `addresses` until the session ends. IPv4 addresses are given as IPv4-mapped.
-    fn hold(&mut self, session: u32, addresses: &[[u8; 16]]) -> Result<(), KernelError> {
-        let request = Request::session(Command::Hold, session);
+    /// With `ports`, only those of these ports.
+    fn hold(
+        &mut self,
+        session: u32,
+        addresses: &[[u8; 16]],
+        ports: Option<&Ports>,
+    ) -> Result<(), KernelError> {
+        let mut request = Request::session(Command::Hold, session)
+            .attribute(Attribute::Addresses, addresses.concat());
+        if let Some(ports) = ports {
+            request = request.attribute(Attribute::Ports, ports.bitmap());
+        }
+        self.netlink()?.execute(request)
+    }
+
+    /// Drops the packets of `ports` at `addresses` until [`Self::lift_guard`].
+    fn guard(&mut self, addresses: &[[u8; 16]], ports: &Ports) -> Result<(), KernelError> {
+        let request =
+            Request::new(Command::Guard).attribute(Attribute::Addresses, addresses.concat());
         self.netlink()?
-            .execute(request.attribute(Attribute::Addresses, addresses.concat()))
+            .execute(request.attribute(Attribute::Ports, ports.bitmap()))
+    }
+
+    /// Ends [`Self::guard`], if that is in force.
+    fn lift_guard(&mut self) -> Result<(), KernelError> {
+        self.netlink()?.execute(Request::new(Command::Guard))
     }
 
     /// Restores the socket state in `records`: a TCP connection in repair mode, or the queued datagrams of a UDP

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on sockets.
 
+pub mod ports;
 pub mod rights;
 pub mod tcp_info;
 pub mod tls;

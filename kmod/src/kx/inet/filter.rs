@@ -16,6 +16,7 @@ use crate::kx::net::header::IcmpHeader;
 use crate::kx::net::header::IpHeader;
 use crate::kx::net::header::Ipv6Header;
 use crate::kx::net::header::TcpHeader;
+use crate::kx::net::header::UdpHeader;
 use crate::kx::net::route::Route;
 use crate::kx::net::skb::Packet;
 use crate::kx::net::skb::SkBuff;
@@ -28,6 +29,7 @@ use core::net::Ipv6Addr;
 use core::ptr;
 use kernel::ffi::c_void;
 use kernel::types::Opaque;
+use pmig_wire::netlink::port_bit;
 
 /// Limit of the queue's `truesize`, in bytes. Senders of more have to notice the loss by themselves.
 const MAX_QUEUED_BYTES: i32 = 8 << 20;
@@ -82,6 +84,8 @@ pub(super) struct Filter {
     pub(super) namespace: ARef<Net>,
     /// IPv4 addresses are mapped.
     addresses: KVVec<Ipv6Addr>,
+    /// A bitmap of the only local ports whose packets it takes. The addresses then stay with this host.
+    pub(super) ports: Option<KVVec<u8>>,
     /// All packets are taken. Until then only SYNs are, so that handshakes under way can finish.
     pub(super) is_total: Atomic<bool>,
     /// Another host may have the addresses: ARP and neighbour discovery for them are dropped too.
@@ -114,13 +118,36 @@ impl Filter {
         self.addresses.contains(&address)
     }
 
+    /// Whether it takes the packets of a local port at one of its addresses.
+    pub(super) fn has_port(&self, is_udp: bool, port: u16) -> bool {
+        let (index, mask) = port_bit(is_udp, port);
+        let has = |ports: &KVVec<u8>| ports.get(index).is_some_and(|byte| byte & mask != 0);
+        self.ports.as_ref().is_none_or(has)
+    }
+
+    fn takes(&self, skb: &SkBuff, ip: &IpHeader) -> bool {
+        let (from, to) = (self.has(ip.source()), self.has(ip.destination()));
+        if self.ports.is_none() || !(from || to) {
+            return from || to;
+        }
+        let (protocol, offset, is_fragment) = transport_of(skb, ip);
+        let is_udp = protocol == net::IPPROTO_UDP;
+        // The header of TCP begins with the ports too.
+        let has_ports = (is_udp || protocol == net::IPPROTO_TCP) && offset >= 0 && !is_fragment;
+        has_ports
+            && skb.header(offset).is_some_and(|header: UdpHeader| {
+                from && self.has_port(is_udp, header.source.get())
+                    || to && self.has_port(is_udp, header.dest.get())
+            })
+    }
+
     /// Its addresses in their own families.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.addresses.iter().map(Ipv6Addr::to_canonical)
     }
 
     fn judge(&self, skb: &SkBuff, ip: &IpHeader, is_incoming: bool) -> Verdict {
-        if !self.has(ip.source()) && !self.has(ip.destination()) {
+        if !self.takes(skb, ip) {
             return Verdict::Accept;
         }
         let is_discovery = is_neighbour_discovery(skb, ip);
@@ -227,7 +254,8 @@ fn is_neighbour_discovery(skb: &SkBuff, ip: &IpHeader) -> bool {
     )
 }
 
-fn segment_of(skb: &SkBuff, ip: &IpHeader) -> Segment {
+/// Returns the transport protocol, the offset of its header or a negative number, and whether it is a later fragment.
+fn transport_of(skb: &SkBuff, ip: &IpHeader) -> (u32, i32, bool) {
     let start = skb.network_offset();
     let (protocol, offset, is_fragment) = match ip {
         IpHeader::V4(ip) => {
@@ -247,7 +275,12 @@ fn segment_of(skb: &SkBuff, ip: &IpHeader) -> Segment {
             (protocol, offset, fragment != 0)
         }
     };
-    if u32::from(protocol) != net::IPPROTO_TCP || offset < 0 {
+    (protocol.into(), offset, is_fragment)
+}
+
+fn segment_of(skb: &SkBuff, ip: &IpHeader) -> Segment {
+    let (protocol, offset, is_fragment) = transport_of(skb, ip);
+    if protocol != net::IPPROTO_TCP || offset < 0 {
         return Segment::None;
     }
     let is_syn = |tcp: TcpHeader| {
@@ -366,12 +399,13 @@ pub(super) struct Registration {
 
 impl Registration {
     /// Registers hooks in the caller's network namespace.
-    pub(super) fn new(addresses: KVVec<Ipv6Addr>) -> Result<Self> {
+    pub(super) fn new(addresses: KVVec<Ipv6Addr>, ports: Option<KVVec<u8>>) -> Result<Self> {
         // SAFETY: The slot is valid for writes, and pinned.
         let queue = Opaque::ffi_init(|slot| unsafe { net::skb_queue_head_init(slot) });
         let filter = pin_init!(Filter {
             namespace: Net::current(),
             addresses,
+            ports,
             is_total: Atomic::new(false),
             is_given: Atomic::new(false),
             is_over: Atomic::new(false),

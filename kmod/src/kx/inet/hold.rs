@@ -33,13 +33,20 @@ unsafe impl Send for Hold {}
 
 impl Hold {
     /// Starts a hold in the caller's network namespace. IPv4 addresses are given as IPv4-mapped.
-    pub(crate) fn new(addresses: &[[u8; 16]]) -> Result<Self> {
+    /// With a bitmap of `ports` it leaves the others alone.
+    pub(crate) fn new(addresses: &[[u8; 16]], ports: Option<&[u8]>) -> Result<Self> {
+        let copy = |ports| -> Result<_> {
+            let mut own = KVVec::new();
+            own.extend_from_slice(ports, GFP_KERNEL)?;
+            Ok(own)
+        };
+        let ports = ports.map(copy).transpose()?;
         let mut own = KVVec::with_capacity(addresses.len(), GFP_KERNEL)?;
         for address in addresses {
             own.push((*address).into(), GFP_KERNEL)?;
         }
         Ok(Self {
-            hooks: Registration::new(own)?,
+            hooks: Registration::new(own, ports)?,
             since: None,
             orphans: KVVec::new(),
         })
@@ -49,11 +56,16 @@ impl Hold {
         &self.hooks.filter
     }
 
-    /// Starts blocking all packets, and collects the orphaned connections that still have unacknowledged data.
-    pub(crate) fn close(&mut self) -> Result {
+    /// Starts blocking all packets.
+    pub(crate) fn block_all(&mut self) {
         self.since.get_or_insert_with(time::monotonic);
         self.filter().is_total.store(true, Relaxed);
         filter::synchronize();
+    }
+
+    /// Starts blocking all packets, and collects the orphaned connections that still have unacknowledged data.
+    pub(crate) fn close(&mut self) -> Result {
+        self.block_all();
         self.resume_orphans();
         let mut count = 0usize;
         for_each_orphan(self.filter(), |_| count = count.saturating_add(1));
@@ -88,7 +100,8 @@ impl Hold {
 
     /// Stops answering ARP and neighbour solicitations for the addresses, so that another host may take them over.
     pub(crate) fn give(&self) {
-        self.filter().is_given.store(true, Relaxed);
+        let filter = self.filter();
+        filter.is_given.store(filter.ports.is_none(), Relaxed);
     }
 
     /// Returns for how long all packets have been blocked.
@@ -169,6 +182,7 @@ fn for_each_orphan(filter: &Filter, mut each: impl FnMut(Hashed<'_>)) {
     let is_orphan = |sk: &&Sock| {
         sk.has_flag(net::SOCK_DEAD)
             && ptr::eq(sk.net(), &*filter.namespace)
+            && Inet::of(sk).is_some_and(|inet| filter.has_port(false, inet.port()))
             && Inet::of(sk).is_some_and(|inet| match inet.ipv6_addresses() {
                 Some(addresses) => filter.has(addresses.local),
                 None => filter.has(inet.ipv4_addresses().local.to_ipv6_mapped()),

@@ -99,7 +99,9 @@ pub(crate) fn prepare(is_init: bool) {
         let _ = fs::write("/proc/sys/kernel/pid_max", "4194304");
         let _ = Command::new("/usr/lib/systemd/systemd-sysctl").status();
     }
-    if let Some(first) = option("pmig.first-pid") {
+    // After `pmigctl reboot`, the boot has chosen numbers that the saved work does not have.
+    let is_free = !std::path::Path::new("/var/lib/pmig/reboot").exists();
+    if let Some(first) = option("pmig.first-pid").filter(|_| is_free) {
         // Far from the numbers on other nodes, as on machines that have been up for a while.
         if let Err(error) = fs::write("/proc/sys/kernel/ns_last_pid", first) {
             complain(&format!("cannot set the next process number: {error}"));

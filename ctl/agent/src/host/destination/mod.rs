@@ -147,6 +147,7 @@ impl VesselSession {
                 self.kernel.as_mut(),
                 self.session,
                 &blocked_on_arrival(tree),
+                (tree, pmig_resources::inet::in_place::ports(tree).as_ref()),
             ),
         }
     }

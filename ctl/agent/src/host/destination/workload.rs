@@ -80,7 +80,7 @@ fn moving_addresses(tree: &Tree) -> Vec<IpAddr> {
 
 /// Returns the obstacles to its data. The engine of a container must be there.
 pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<Found>> {
-    let Some(mut workload) = data::workload(tree).cloned() else {
+    let Some(mut workload) = data::workload(tree).filter(|own| !own.is_in_place).cloned() else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();

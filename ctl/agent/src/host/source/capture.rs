@@ -44,6 +44,7 @@ use pmig_state::admission::records;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_sys::kernel::Kernel;
+use pmig_sys::net::ports::Ports;
 use pmig_vessels::restore_plan::RestorePlan;
 use pmig_wire::inet::MovedAddress;
 use std::collections::HashMap;
@@ -173,9 +174,24 @@ impl HostSource {
                         address,
                     });
             let addresses: &Vec<_> = &addresses.iter().copied().chain(loopback).collect();
+            // The hold of a private network namespace covers all connections into it.
+            let ports = match self.group.as_ref().filter(|_| self.plan.is_in_place()) {
+                Some(_) if self.survey.network.is_some() => Some(Ports::default()),
+                Some(group) => Some(
+                    group
+                        .ports()
+                        .map_err(pmig_proto::system_error("the sockets of the group"))?,
+                ),
+                None => None,
+            };
             // Block packets in their network namespace, so that connection state does not change from here on.
             let _view = enter(self.view.as_ref())?;
-            block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
+            block_packets(
+                frozen.kernel.as_mut(),
+                frozen.session,
+                addresses,
+                (&self.survey, ports.as_ref()),
+            )?;
         }
         if let Some(group) = &self.group {
             group

@@ -200,7 +200,7 @@ impl HostMachine {
                 parted = data::workload(&tree)
                     .and_then(|workload| unit::parted(own.image.engine, workload));
                 if options.is_checkpoint {
-                    own.image.stay();
+                    own.image.stay(plan.is_in_place());
                 }
             }
             let image = container.as_ref().map(|container| &container.image);

@@ -67,10 +67,10 @@ impl HostMachine {
             });
         }
         let mut discovery = match plan.is_checkpoint() {
-            true => None,
-            false => self.discover(plan)?,
+            true if !plan.is_in_place() => None,
+            _ => self.discover(plan)?,
         };
-        if let Some(discovery) = discovery.as_mut() {
+        if let Some(discovery) = discovery.as_mut().filter(|_| !plan.is_in_place()) {
             discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
         }
         if let Some(discovery) = discovery.as_mut().filter(|_| archives_root) {

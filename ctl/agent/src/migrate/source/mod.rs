@@ -63,13 +63,7 @@ fn migrate_once(
     cancel: &Cancel,
     observer: Observer<'_>,
 ) -> Result<Migrated, Failure> {
-    let migration = MigrationId::random().map_err(|error| {
-        Failure::new(
-            FailureCode::SystemError,
-            format!("getrandom failed: {error}"),
-        )
-    })?;
-    let migration = group.join(migration);
+    let migration = group.new_id()?;
     // The survey reports a target that has no processes.
     let pid = first_pid(&plan.request.target).unwrap_or(0);
     agent.registry.wait_for_rollback(Role::Source, pid);

@@ -171,7 +171,11 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
                     && !one.id.contains('\n')
                     && one.storage != Storage::Layers
             }
-            false => is_hex_id(&one.id) && is_hex_id(&one.image) && one.storage == Storage::Layers,
+            false => {
+                is_hex_id(&one.id)
+                    && is_hex_id(&one.image)
+                    && matches!(one.storage, Storage::Layers | Storage::Kept)
+            }
         };
     if !is_known
         || !is_policy(&one.restart)

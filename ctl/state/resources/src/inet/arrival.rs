@@ -18,7 +18,7 @@ use std::net::IpAddr;
 /// Returns the addresses that move to this host, each with the interface that gets it.
 pub(crate) fn arriving(tree: &Tree) -> Result<Vec<InterfaceAddress>, VesselError> {
     // The addresses of a private network namespace are already set up there.
-    if tree.host_addresses().next().is_none() {
+    if tree.host_addresses().next().is_none() || pmig_image::data::is_in_place(tree) {
         return Ok(Vec::new());
     }
     let here = setns::outside(addresses::all);

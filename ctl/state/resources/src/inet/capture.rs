@@ -456,7 +456,16 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         if end.socket.state.get() == state::SYN_SENT || tree.is_disconnected(end) {
             continue;
         }
-        if is_outside(end) && !peer_closed.contains(&end.id()) {
+        if data::is_in_place(tree) {
+            // Its server sees a client go that ends with the host, as it would at any time.
+            let serves = |other: &InetSocketImage| {
+                other.is_listening() && other.own().port() == end.own().port()
+            };
+            let is_lost = is_outside(end)
+                && !peer_closed.contains(&end.id())
+                && !tree.inet_sockets.iter().any(serves);
+            found.extend(is_lost.then_some((end.id(), &source::CONNECTION_OUTSIDE)));
+        } else if is_outside(end) && !peer_closed.contains(&end.id()) {
             found.push((end.id(), &source::CONNECTION_OUTSIDE));
         } else if !address.is_unspecified() && !address.is_loopback() && !moved.contains(&address) {
             // A socket connected to its own address needs that address.

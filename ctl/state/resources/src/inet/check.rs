@@ -75,7 +75,10 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let Some(here) = report.checked("its addresses", setns::outside(addresses::all)) else {
         return;
     };
-    for one in tree.host_addresses() {
+    for one in tree
+        .host_addresses()
+        .filter(|_| !pmig_image::data::is_in_place(tree))
+    {
         let address = address_of(one.family.get(), one.address);
         if here.iter().any(|own| own.address == address) {
             report.add(&destination::ADDRESS_TAKEN, address.to_string());

@@ -21,6 +21,7 @@ pub mod capture;
 mod check;
 pub(crate) mod codec;
 pub(crate) mod conntrack;
+pub mod in_place;
 pub(crate) mod resource;
 pub(crate) mod restore;
 pub mod undo;

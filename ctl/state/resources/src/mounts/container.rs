@@ -106,8 +106,9 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
     let layer = items.iter().find(|item| is_layer(item));
     let mut copied_volumes = HashSet::new();
     for one in mounts {
-        let is_copied_volume =
-            container.volumes.contains(&one.path) && !is_managed(items, &one.path);
+        let is_copied_volume = container.volumes.contains(&one.path)
+            && !is_managed(items, &one.path)
+            && image.storage != Storage::Kept;
         let is_its = |one: &MountPoint| {
             image.shares_ipc || String::from_utf8_lossy(&one.from).contains(&image.id)
         };
@@ -130,6 +131,11 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
         } else if let Some(layer) = layer.filter(|_| one.path == b"/") {
             let upper = layer.path.as_os_str().as_encoded_bytes();
             (one.source, one.from) = (MountSource::Bind, upper.to_vec());
+        } else if one.path == b"/" && image.storage == Storage::Kept && !image.engine.is_system() {
+            (one.source, one.from) = (
+                MountSource::Bind,
+                image.changes.as_os_str().as_encoded_bytes().to_vec(),
+            );
         } else if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
             (one.source, one.from) = (MountSource::Bind, one.path.clone());
         } else if is_copied_volume && !copied_volumes.insert(one.from.clone()) {
@@ -193,6 +199,7 @@ pub(super) fn require_replicas(tree: &Tree) -> Result<(), VesselError> {
             && mount.source == MountSource::Bind
             && !is_covered(&mount.path)
             && data::is_replicated(tree, &mount.path)
+            && !data::is_in_place(tree)
     };
     let check = |mount: &MountPoint| {
         let seen = file::status_of_path(&c_path(&mount.path), false)?;

@@ -66,7 +66,8 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         .rootless_credentials()
         .map(|own| own.ranges.unwrap_or_default());
     // `extract` does not know hard links.
-    let takes_links = data::root_workload(tree).is_some() && !tree.copied.is_checkpoint;
+    let takes_links = data::root_workload(tree).is_some()
+        && (!tree.copied.is_checkpoint || data::is_in_place(tree));
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
         if !mount.source.has_own_files() || view::is_covered(&mount.path) {

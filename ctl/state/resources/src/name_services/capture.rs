@@ -45,6 +45,14 @@ fn clients(tree: &Tree, mode: CaptureMode) -> std::io::Result<HashSet<u32>> {
         let Some((of, holder)) = tree.file(end.id()).zip(uses.descriptors(end.id()).first()) else {
             continue;
         };
+        // In place, a server sees a client go that ends with the host. Only an accepted socket has a name that is not its own.
+        if pmig_image::data::is_in_place(tree)
+            && !end.name.is_empty()
+            && !end.has(property::OWN_NAME)
+        {
+            found.insert(end.id());
+            continue;
+        }
         let asked = held::duplicate(of, holder.name(), mode).and_then(is_client);
         if held::unless_closed(asked, mode)? == Some(true) {
             found.insert(end.id());

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Marks the sockets whose peer moves too, so that they are neither refused nor relayed.
 
+use super::census::Network;
 use crate::inet::capture::listed;
 use crate::siblings::census::FrozenGroup;
 use crate::siblings::inet;
@@ -13,7 +14,9 @@ use pmig_image::error::io;
 use pmig_image::error::CaptureError;
 use pmig_image::siblings;
 use pmig_image::tree::Tree;
+use pmig_sys::net::ports::Ports;
 use pmig_sys::sync::lock;
+use pmig_wire::inet::state;
 use std::collections::HashSet;
 use std::thread;
 use std::time::Duration;
@@ -22,6 +25,12 @@ use std::time::Instant;
 /// As long as the module waits for the handshakes of one tree.
 const HANDSHAKE_LIMIT: Duration = Duration::from_millis(1100);
 const TCP_SYN_RECV: u32 = 3;
+const CLOSING: [u32; 4] = [
+    state::FIN_WAIT1,
+    state::FIN_WAIT2,
+    state::LAST_ACK,
+    state::CLOSING,
+];
 
 /// Links the sockets of a tree that has its workload. The calling thread must be in the host's namespaces.
 pub fn link(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
@@ -66,6 +75,26 @@ impl FrozenGroup {
             );
         }
         Ok(())
+    }
+
+    /// Returns the host's ports that the members use, and those of the connections that they may have closed.
+    pub fn ports(&self) -> std::io::Result<Ports> {
+        let (census, mut sockets) = (lock(&self.census).clone(), Network::host()?.run(listed)?);
+        sockets.retain(|socket| !socket.end.ip().is_loopback());
+        let foreign = sockets
+            .iter()
+            .filter(|socket| socket.state == state::LISTEN && !census.has(socket.inode));
+        let foreign: HashSet<u16> = foreign.map(|socket| socket.end.port()).collect();
+        let mut ports = Ports::default();
+        for socket in &sockets {
+            let is_orphan = socket.inode == 0
+                && CLOSING.contains(&socket.state)
+                && !foreign.contains(&socket.end.port());
+            if census.has(socket.inode) || is_orphan {
+                ports.insert(socket.is_tcp, socket.end.port());
+            }
+        }
+        Ok(ports)
     }
 
     /// Returns the refusal, if a captured member does not fit the others.

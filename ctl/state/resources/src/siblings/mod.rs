@@ -9,6 +9,7 @@ pub mod addresses;
 pub mod capture;
 pub mod census;
 mod inet;
+pub mod remnant;
 pub(crate) mod resource;
 mod unix;
 pub mod unix_diag;

@@ -98,7 +98,7 @@ pub fn unsaved(tree: &Tree, obstacle: &'static Obstacle) -> Vec<Found> {
             files.extend(relayed.of(spec.id).next().map(|one| (one.file, what)));
         }
     }
-    // A migration would take these along with their address, but no peer waits for a restore.
+    // A migration would take these along with their address, but no peer waits for a restore, unless that is in place.
     let ends: HashSet<_> = tree
         .inet_sockets
         .iter()
@@ -107,7 +107,7 @@ pub fn unsaved(tree: &Tree, obstacle: &'static Obstacle) -> Vec<Found> {
     for end in tree
         .inet_sockets
         .iter()
-        .filter(|end| end.socket.protocol.get() == TCP)
+        .filter(|end| end.socket.protocol.get() == TCP && !pmig_image::data::is_in_place(tree))
     {
         // A peer on loopback has closed, or the connection would be relayed.
         if end.peer().port() != 0

@@ -1,0 +1,245 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The two steps of a boot that work without the agent and the module.
+
+use crate::reboot::files::Kind;
+use crate::reboot::outcome::Outcome;
+use crate::reboot::record;
+use crate::reboot::record::Commit;
+use crate::reboot::record::Kept;
+use crate::reboot::record::Record;
+use crate::reboot::record::COMMITTED;
+use crate::reboot::record::DIRECTORY;
+use crate::reboot::record::TRIED;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::manager::Manager;
+use pmig_runtime::systemd::restore::start_afresh;
+use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::kernel::netlink::Netlink;
+use pmig_sys::kernel::Device;
+use pmig_sys::kernel::KernelError;
+use pmig_sys::procfs;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+/// Exists from [`begin`] until the restore. So the work is restored only in its first boot, and only while it is fenced.
+pub(super) const TOKEN: &str = "/run/pmig/resumable";
+/// Has a directory for each reboot that has left checkpoints of jobs.
+const UNRESTORED: &str = "/var/lib/pmig/unrestored";
+
+/// Keeps this host from answering the peers of the work.
+pub(super) fn guard(commit: &Commit) -> Result<(), KernelError> {
+    let mapped = |address: &IpAddr| match address {
+        IpAddr::V4(own) => own.to_ipv6_mapped().octets(),
+        IpAddr::V6(own) => own.octets(),
+    };
+    Netlink.open()?.guard(
+        &Vec::from_iter(commit.addresses.iter().map(mapped)),
+        &commit.ports,
+    )
+}
+
+/// Lifts the guard and the fences. Without the module there is no guard.
+pub(super) fn release(record: &Record) -> io::Result<()> {
+    let lifted = match Path::new("/sys/module/pmig").try_exists()? {
+        true => Netlink.open().and_then(|mut kernel| kernel.lift_guard()),
+        false => Ok(()),
+    };
+    record.unfence().and(lifted.map_err(io::Error::other))
+}
+
+/// Precedes the network and all services. Sets the guard, and puts back the files, or else lets the boot start the services.
+pub fn begin() -> io::Result<()> {
+    let _lock = record::lock()?;
+    let Some(record) = Record::read()? else {
+        return Ok(());
+    };
+    if record.agent.is_of_this_boot()? || Outcome::read()?.is_some() {
+        return Ok(());
+    }
+    let mut outcome = Outcome::default();
+    if let Err(cause) = prepare(&record) {
+        record
+            .members
+            .iter()
+            .for_each(|member| outcome.lose(&member.workload.name, &cause));
+        release(&record)?;
+    }
+    outcome.write()
+}
+
+fn prepare(record: &Record) -> io::Result<()> {
+    if record::rename(COMMITTED, TRIED).unless_gone()?.is_none() {
+        return Err(io::Error::other(
+            match record::path(TRIED).try_exists()? {
+                true => "the host has gone down again during the restore",
+                false => "the host has gone down before the work was saved",
+            },
+        ));
+    }
+    let commit = Commit::load(&record::path(TRIED))?.ok_or(io::ErrorKind::NotFound)?;
+    fs::write(
+        procfs::path::sysctl("kernel/ns_last_pid"),
+        commit.last_pid.to_string(),
+    )?;
+    let unpack = |kind| {
+        let mut archives = commit
+            .archives
+            .iter()
+            .filter(|archive| archive.kind == kind);
+        archives.try_for_each(|archive| archive.unpack(Path::new(DIRECTORY)))
+    };
+    let guarded = guard(&commit);
+    // A job can be restored later.
+    if guarded.is_ok() || record.members.iter().any(Kept::is_job) {
+        unpack(Kind::Scratch)?;
+    }
+    guarded.map_err(io::Error::other)?;
+    unpack(Kind::Runtime)?;
+    fs::create_dir_all("/run/pmig")?;
+    fs::write(TOKEN, "")
+}
+
+/// Returns whether the agent is to restore anything.
+pub fn is_resumable() -> io::Result<bool> {
+    Path::new(TOKEN).try_exists()
+}
+
+/// Starts a service or container with its own commands, unless it runs.
+fn start(member: &Kept) -> io::Result<()> {
+    if let Some(container) = &member.container {
+        container.await_engine()?;
+        container.start()?;
+    }
+    let Some(unit) = &member.workload.unit else {
+        return Ok(());
+    };
+    if !Manager::of(unit).is_running() {
+        return Err(io::Error::other(
+            "it starts at its user's next login, if it is enabled",
+        ));
+    }
+    // A socket does not start while its service runs.
+    let mut triggers = member
+        .workload
+        .triggers
+        .iter()
+        .filter(|trigger| trigger.is_active);
+    triggers
+        .try_for_each(|trigger| fence::queue_start(&trigger.name))
+        .and(start_afresh(unit))
+}
+
+/// Starts the services and containers that `outcome` has lost. Services come first, since an engine may take long.
+pub(super) fn start_lost(record: &Record, outcome: &mut Outcome) {
+    let mut members = Vec::from_iter(record.members.iter().filter(|member| !member.is_job()));
+    members.sort_by_key(|member| member.container.is_some());
+    for member in members {
+        if let Some(lost) = outcome
+            .lost
+            .iter_mut()
+            .find(|lost| lost.name == member.workload.name)
+        {
+            lost.not_started = start(member).err().map(|error| error.to_string());
+        }
+    }
+}
+
+/// Moves the checkpoints of the jobs that `outcome` has lost to a directory of their own, with the files of `/tmp`.
+fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let directory = Path::new(UNRESTORED).join(time.to_string());
+    for job in record.members.iter().filter(|member| member.is_job()) {
+        let Some(lost) = outcome
+            .lost
+            .iter_mut()
+            .find(|lost| lost.name == job.workload.name)
+        else {
+            continue;
+        };
+        let (from, to) = (
+            record::path(&job.file_name()),
+            directory.join(job.file_name()),
+        );
+        // Without the commit it may have run on.
+        if !from.try_exists()?
+            || !(record::path(TRIED).try_exists()? || record::path(COMMITTED).try_exists()?)
+        {
+            lost.not_started = Some("it has no checkpoint".to_owned());
+            continue;
+        }
+        stored::create_private_directory(&directory)?;
+        fs::rename(from, &to)?;
+        sync_directory(&to)?;
+        lost.checkpoint = Some(to);
+    }
+    if directory.try_exists()? {
+        for archive in stored::list(Path::new(DIRECTORY), "tar")? {
+            fs::rename(
+                &archive,
+                directory.join(archive.file_name().unwrap_or_default()),
+            )?;
+        }
+        sync_directory(&directory)?;
+        sync_directory(Path::new(UNRESTORED))?;
+    }
+    Ok(())
+}
+
+/// Ends the reboot: starts what has not been restored, keeps the checkpoints of such jobs, and removes the rest. `cause` is for
+/// those that have none yet.
+pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
+    let Some(_lock) = record::lock()? else {
+        return Ok(None);
+    };
+    stored::remove(Path::new(TOKEN))?;
+    let Some(record) = Record::read()? else {
+        return record::remove().map(|()| None);
+    };
+    let mut outcome = Outcome::read()
+        .inspect_err(|error| tracing::error!(%error, "the outcome so far is unknown"))
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    for member in &record.members {
+        if !outcome.kept.contains(&member.workload.name) {
+            outcome.lose(&member.workload.name, cause);
+        }
+    }
+    // No later boot may restore what starts now, and a full disk may be what it lacks.
+    let checkpoints = record.members.iter().filter(|member| !member.is_job());
+    let removed = Vec::from_iter(
+        checkpoints.map(|member| stored::remove(&record::path(&member.file_name())).map(drop)),
+    );
+    let steps = [
+        removed.into_iter().collect(),
+        sync_directory(&record::path(TRIED)),
+        release(&record),
+    ];
+    start_lost(&record, &mut outcome);
+    let kept = keep_jobs(&record, &mut outcome);
+    outcome.publish()?;
+    steps
+        .into_iter()
+        .chain([kept])
+        .collect::<io::Result<()>>()?;
+    record::remove()?;
+    forget_fences(&record)?;
+    Ok(Some(outcome))
+}
+
+/// Reloads the managers that still know a fence, and repeats the starts of triggers that one has prevented.
+pub(super) fn forget_fences(record: &Record) -> io::Result<()> {
+    let mut units = record
+        .members
+        .iter()
+        .flat_map(Kept::units)
+        .filter(|unit| Manager::of(unit).is_running());
+    units.try_for_each(|unit| fence::repeat_skipped_start(unit).and_then(|()| fence::refresh(unit)))
+}

@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Carries the server's work through a reboot: a group of checkpoints with one freeze, one commit and one thaw.
+//!
+//! [`record`] is written first, and from then on every boot ends in [`boot::finish`], which starts what has not been restored
+//! and needs neither the agent nor the module.
+
+// Each paragraph is a floor, which imports only from those before it.
+mod files;
+pub mod outcome;
+
+mod members;
+pub mod record;
+
+pub mod boot;
+
+pub(crate) mod resume;
+pub mod save;

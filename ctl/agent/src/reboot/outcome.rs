@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! What the last reboot has done with each workload, for `pmigctl status` and the login message.
+
+use pmig_proto::Failure;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fmt;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// It lasts as long as the boot that it tells of.
+pub(super) const FILE: &str = "/run/pmig/reboot.json";
+/// pam_motd(8) shows the files of this directory.
+const MOTD: &str = "/run/motd.d/pmig";
+
+/// A workload that has not been restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lost {
+    /// Its name.
+    pub name: String,
+    /// Why not.
+    pub cause: String,
+    /// For a job, its checkpoint.
+    pub checkpoint: Option<PathBuf>,
+    /// Why it does not run with its own command either.
+    pub not_started: Option<String>,
+}
+
+/// The outcome of a reboot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The names of the workloads that run on.
+    pub kept: Vec<String>,
+    /// The others.
+    pub lost: Vec<Lost>,
+    /// From their freeze to their thaw.
+    pub pause_ms: u64,
+    /// Why the host has not rebooted, if no client was left to be told.
+    pub refusal: Option<String>,
+}
+
+impl Stored for Outcome {}
+
+impl Outcome {
+    /// Returns that of this boot.
+    pub fn read() -> io::Result<Option<Self>> {
+        Self::load(Path::new(FILE))
+    }
+
+    /// Notes that `name` has not been restored, unless that has an earlier cause.
+    pub(super) fn lose(&mut self, name: &str, cause: impl fmt::Display) {
+        self.kept.retain(|kept| kept != name);
+        if self.lost.iter().all(|lost| lost.name != name) {
+            self.lost.push(Lost {
+                name: name.to_owned(),
+                cause: cause.to_string(),
+                checkpoint: None,
+                not_started: None,
+            });
+        }
+    }
+
+    pub(super) fn write(&self) -> io::Result<()> {
+        fs::create_dir_all("/run/pmig")?;
+        self.store(Path::new(FILE), Durability::Volatile)
+    }
+
+    /// Writes it, and tells those who log in if anything has gone wrong. The causes are only root's.
+    pub(super) fn publish(&self) -> io::Result<()> {
+        self.write()?;
+        let text = match (&self.refusal, self.lost.len()) {
+            (Some(_), _) => "pmig: this host has not rebooted".to_owned(),
+            (None, 0) => return stored::remove(Path::new(MOTD)).map(drop),
+            (None, lost) => format!(
+                "pmig: the reboot has not kept {lost} of {} workloads",
+                lost + self.kept.len()
+            ),
+        };
+        fs::create_dir_all("/run/motd.d")?;
+        let text = format!("{text}; `pmigctl status` says why.\n");
+        atomic_file::replace(
+            Path::new(MOTD),
+            text.as_bytes(),
+            0o644,
+            Durability::Volatile,
+        )
+        .map(drop)
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(refusal) = &self.refusal {
+            return writeln!(out, "This host has not rebooted: {refusal}");
+        }
+        for same in self.lost.chunk_by(|one, next| one.cause == next.cause) {
+            writeln!(out, "Not kept by the reboot, because {}", same[0].cause)?;
+            for Lost {
+                name,
+                checkpoint,
+                not_started,
+                ..
+            } in same
+            {
+                match (checkpoint, not_started) {
+                    (Some(path), _) => {
+                        writeln!(out, "  {name} is saved: pmigctl restore {}", path.display())?
+                    }
+                    (None, Some(why)) => writeln!(out, "  {name} does NOT run: {why}")?,
+                    (None, None) => writeln!(out, "  {name} has been started anew")?,
+                }
+            }
+        }
+        match self.kept.len() {
+            0 => Ok(()),
+            kept => writeln!(
+                out,
+                "The reboot has kept {kept} of {} workloads, with a pause of {:.1} s.",
+                kept + self.lost.len(),
+                self.pause_ms as f64 / 1000.0
+            ),
+        }
+    }
+}
+
+/// Returns a failure in one line, with its first refusal.
+pub fn cause_of(failure: &Failure) -> String {
+    let Some(refusal) = failure.obstacles.iter().find(|obstacle| obstacle.refuses()) else {
+        return format!("{} [{}]", failure.message, failure.code);
+    };
+    let member = failure.member.as_ref().map(|name| format!("{name}: "));
+    format!(
+        "{}{} [{}]",
+        member.unwrap_or_default(),
+        refusal.message,
+        refusal.code
+    )
+}

@@ -1,0 +1,469 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Saves the server's work under one commit, and reboots.
+//!
+//! The commit point is the rename of one file. The agent's recovery finds it like the name of a checkpoint with `--stop`.
+
+use crate::agent::Agent;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::Place;
+use crate::api::checkpoint::Settings;
+use crate::api::reboot::Ending;
+use crate::api::reboot::RebootPlan;
+use crate::api::reboot::RebootRequest;
+use crate::api::reboot::Work;
+use crate::api::Reply;
+use crate::checkpoint::output::unwritable;
+use crate::checkpoint::output::Sink;
+use crate::checkpoint::save::Membership;
+use crate::checkpoint::save::Save;
+use crate::host::common::own_tree;
+use crate::machine::Source;
+use crate::migrate::driver;
+use crate::migrate::group::Group;
+use crate::migrate::group::Unrecorded;
+use crate::migrate::phases::Observer;
+use crate::plan::Plan;
+use crate::reboot::boot;
+use crate::reboot::files;
+use crate::reboot::members;
+use crate::reboot::members::Member;
+use crate::reboot::outcome;
+use crate::reboot::outcome::Outcome;
+use crate::reboot::record;
+use crate::reboot::record::Commit;
+use crate::reboot::record::Kept;
+use crate::reboot::record::Record;
+use crate::reboot::record::COMMITTED;
+use crate::reboot::record::DIRECTORY;
+use crate::reboot::record::DRAFT;
+use crate::shared::checkpoints::Stop;
+use crate::shared::folder::Folder;
+use crate::watch::watched;
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use nix::sys::statvfs::statvfs;
+use pmig_host::stored_process::Process;
+use pmig_image::tree::Tree;
+use pmig_net::cancel::Cancel;
+use pmig_proto::system_error;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_resources::inet::in_place;
+use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::systemd::fence::Fenced;
+use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::command;
+use pmig_sys::deadline::Deadline;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::kernel::netlink::Netlink;
+use pmig_sys::kernel::Device;
+use pmig_sys::net::ports::Ports;
+use pmig_sys::procfs;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
+use pmig_sys::sync::lock;
+use std::collections::BTreeSet;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// How long a client that is a part of the work may take to exit.
+const EXIT_LIMIT: Duration = Duration::from_secs(60);
+
+/// What the members share.
+struct Shared<'a> {
+    agent: &'a Agent,
+    request: &'a RebootRequest,
+    addresses: BTreeSet<IpAddr>,
+    group: Group,
+    /// The file whose rename is the commit. It has its inode before the freeze.
+    draft: Option<File>,
+    frozen: Mutex<Vec<Tree>>,
+}
+
+struct Part<'a> {
+    shared: &'a Shared<'a>,
+    index: usize,
+    id: MigrationId,
+    member: &'a Member,
+    cancel: &'a Cancel,
+}
+
+impl Member {
+    fn kept(&self) -> Kept {
+        let mut workload = self.discovery.workload.clone();
+        workload.group.clear();
+        Kept {
+            workload,
+            container: self.container.clone(),
+            pid: self.first.pid,
+        }
+    }
+}
+
+impl<'a> Shared<'a> {
+    fn new(agent: &'a Agent, request: &'a RebootRequest, cancel: &Cancel) -> Result<Self, Failure> {
+        Ok(Self {
+            agent,
+            request,
+            addresses: members::host_addresses().map_err(system_error("the addresses"))?,
+            group: Group::new(cancel.attempts(request.work.len())?),
+            draft: None,
+            frozen: Mutex::default(),
+        })
+    }
+
+    /// Calls `work` with the checkpoint of the member at `index`.
+    fn with_save<T>(
+        &self,
+        index: usize,
+        member: &Member,
+        cancel: &Cancel,
+        work: impl FnOnce(Save<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let id = self.group.new_id()?;
+        let request = CheckpointRequest {
+            target: self.request.work[index].target.clone(),
+            place: Place::File(member.kept().file_name().into()),
+            settings: Settings::default(),
+            stops: true,
+            forces: false,
+            timeout_ms: None,
+            with_data: false,
+            accepted: self.request.accepted.clone(),
+        };
+        work(Save {
+            agent: self.agent,
+            request: &request,
+            job: &member.first,
+            user: None,
+            cancel,
+            is_periodic: false,
+            group: Some(&Part {
+                shared: self,
+                index,
+                id,
+                member,
+                cancel,
+            }),
+        })
+    }
+
+    fn draft(&self) -> io::Result<&File> {
+        self.draft.as_ref().ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    /// Makes all that the frozen work has written durable, and sets the guard.
+    fn draft_commit(&self) -> Result<(), Failure> {
+        let (trees, mut ports) = (lock(&self.frozen), Ports::default());
+        trees
+            .iter()
+            .filter_map(in_place::ports)
+            .for_each(|own| ports.extend(&own));
+        let pids = trees
+            .iter()
+            .flat_map(|tree| &tree.processes)
+            .map(|image| image.host_pid());
+        let write = || {
+            let most = procfs::read_to_string(procfs::path::sysctl("kernel/pid_max"))?
+                .trim()
+                .parse()
+                .map_err(io::Error::other)?;
+            let commit = Commit {
+                addresses: self.addresses.clone(),
+                ports,
+                last_pid: before_free_pids(pids.collect(), most),
+                archives: files::archive(&trees, Path::new(DIRECTORY))?,
+            };
+            self.draft()?.write_all(commit.to_json()?.as_bytes())?;
+            nix::unistd::sync();
+            self.draft()?.sync_all().map(|()| commit)
+        };
+        Ok(boot::guard(&write().map_err(unwritable)?)?)
+    }
+}
+
+/// Returns a PID in the longest run that lacks `pids`. It is past the threads that follow the first of that run.
+fn before_free_pids(mut pids: BTreeSet<u32>, pid_max: u32) -> u32 {
+    pids.extend([0, pid_max]);
+    let runs = pids.iter().zip(pids.iter().skip(1));
+    runs.max_by_key(|(from, to)| *to - *from)
+        .map_or(0, |(from, to)| from + (to - from) / 4)
+}
+
+impl Membership for Part<'_> {
+    fn id(&self) -> MigrationId {
+        self.id
+    }
+
+    fn group(&self) -> &Group {
+        &self.shared.group
+    }
+
+    fn plan(&self, alone: Plan) -> Plan {
+        self.member.plan(alone, &self.shared.addresses)
+    }
+
+    fn await_freeze(&self) -> Result<(), Failure> {
+        // So that the freeze has little left to sync.
+        self.group().lead(self.index, self.cancel, || {
+            nix::unistd::sync();
+            Ok(())
+        })
+    }
+
+    fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure> {
+        let (shared, store) = (self.shared, &self.shared.agent.checkpoints);
+        lock(&shared.frozen).push(own_tree(records)?);
+        self.member
+            .kept()
+            .with_fences(|fence| fence.close(Fenced::Arriving))
+            .map_err(system_error("the fence"))?;
+        self.group()
+            .lead(self.index, self.cancel, || shared.draft_commit())?;
+        let stop = Stop {
+            directory: DIRECTORY.into(),
+            mount_point: None,
+            name: COMMITTED.into(),
+            inode: shared
+                .draft()
+                .and_then(File::metadata)
+                .map_err(unwritable)?
+                .ino(),
+            user: None,
+        };
+        store
+            .begin_stop(self.id, &stop)
+            .map_err(system_error("the state directory"))?;
+        let publish = |_: &[_]| {
+            record::rename(DRAFT, COMMITTED).map_err(|error| Unrecorded {
+                failure: unwritable(error),
+                may_exist: stored::remove(&record::path(COMMITTED)).is_err(),
+            })
+        };
+        let mut parked = None;
+        let committed = driver::commit(source, &mut parked, || self.group().record_with(publish));
+        let killed = committed.and_then(|()| parked.as_mut().map_or(Ok(None), |copy| copy.kill()));
+        // Otherwise recovery adopts it.
+        if parked.is_none() || killed.is_ok() {
+            store.end_stop(self.id);
+        }
+        killed.map(drop)
+    }
+}
+
+fn busy() -> Failure {
+    Failure::new(
+        FailureCode::Busy,
+        "another reboot has not ended: see `systemctl status pmig-resume`",
+    )
+}
+
+fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<RebootPlan, Failure> {
+    if Path::new(DIRECTORY).try_exists().map_err(unwritable)? {
+        return Err(busy());
+    }
+    // The module of an earlier release has no guard.
+    Netlink.open()?.lift_guard()?;
+    let shared = Shared::new(agent, request, cancel)?;
+    let check = |(index, work): (usize, &Work)| {
+        cancel.check()?;
+        let member = Member::of(work, &request.work)?;
+        Ok(shared
+            .with_save(index, &member, cancel, |save| save.check())?
+            .memory_bytes)
+    };
+    let state = Path::new(DIRECTORY).parent().unwrap_or(Path::new("/"));
+    let room = statvfs(state).map_err(|errno| unwritable(errno.into()))?;
+    Ok(RebootPlan {
+        members: request.work.iter().enumerate().map(check).collect(),
+        file_bytes: files::bytes().map_err(system_error("the files in /tmp"))?,
+        free_bytes: room.blocks_free() * room.fragment_size(),
+    })
+}
+
+/// Saves and ends the work, unless it fails before the commit point.
+fn save(
+    mut shared: Shared<'_>,
+    members: &[Member],
+    record: &Record,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
+    record.write().map_err(unwritable)?;
+    shared.draft = Some(File::create_new(record::path(DRAFT)).map_err(unwritable)?);
+    record
+        .members
+        .iter()
+        .try_for_each(|member| member.with_fences(Fence::prepare))
+        .map_err(system_error("the fence"))?;
+    let sink = Sink::Folder(Folder::open(Path::new(DIRECTORY), None).map_err(unwritable)?);
+    let results = shared.group.each(|index, cancel| {
+        let observer: Observer<'_> = if index == 0 { observer } else { &|_| {} };
+        shared.with_save(index, &members[index], cancel, |save| {
+            save.run(&sink, observer)
+        })
+    });
+    match shared.group.first_failure() {
+        Some(index) => results[index]
+            .clone()
+            .map(drop)
+            .map_err(|failure| failure.of_member(&shared.request.work[index].name)),
+        None => Ok(()),
+    }
+}
+
+fn run(
+    agent: &Agent,
+    request: &RebootRequest,
+    ending: Ending,
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
+    let describe = |work: &Work| {
+        Member::of(work, &request.work).map_err(|failure| failure.of_member(&work.name))
+    };
+    let members = request
+        .work
+        .iter()
+        .map(describe)
+        .collect::<Result<Vec<_>, _>>()?;
+    let record = Record {
+        agent: Process::of(std::process::id()).map_err(system_error("the agent"))?,
+        ending,
+        accepted: request.accepted.clone(),
+        members: members.iter().map(Member::kept).collect(),
+    };
+    if members.is_empty() {
+        return end(ending).map_err(system_error("the reboot"));
+    }
+    let shared = Shared::new(agent, request, cancel)?;
+    DirBuilder::new()
+        .mode(0o700)
+        .create(DIRECTORY)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => busy(),
+            _ => unwritable(error),
+        })?;
+    let saved = record::lock().and_then(|lock| sync_directory(Path::new(DIRECTORY)).map(|()| lock));
+    let saved = saved
+        .map_err(unwritable)
+        .and_then(|_lock| save(shared, &members, &record, observer));
+    match carry_on(&record) {
+        Ok(true) => {
+            // It is committed, so the boot ends what could not be killed.
+            saved.unwrap_or_else(
+                |failure| tracing::error!(%failure, "a saved workload has not ended"),
+            );
+            Ok(())
+        }
+        carried => saved.and(carried.map(drop).map_err(system_error("the reboot"))),
+    }
+}
+
+fn end(ending: Ending) -> io::Result<()> {
+    let verb = match ending {
+        Ending::Reboot => "reboot",
+        Ending::Kexec => "kexec",
+        Ending::Shutdown => return Ok(()),
+    };
+    // The work has been frozen or killed, so it is too late for inhibitors.
+    command::run(&["systemctl", verb, "--check-inhibitors=no"]).map(drop)
+}
+
+/// Reboots if the work is committed, and returns whether it is. Otherwise the work runs, and this undoes the preparations.
+fn carry_on(record: &Record) -> io::Result<bool> {
+    if !record::path(COMMITTED).try_exists()? {
+        boot::release(record)?;
+        record::remove()?;
+        return boot::forget_fences(record).map(|()| false);
+    }
+    if let Err(error) = end(record.ending) {
+        stored::remove(Path::new(outcome::FILE))?;
+        boot::finish(&format!("systemd has not rebooted: {error}"))?;
+        return Err(error);
+    }
+    Ok(true)
+}
+
+/// Completes or undoes a reboot that the previous agent of this boot has begun. Its frozen processes must have been recovered.
+pub fn recover() -> io::Result<()> {
+    match Record::read()? {
+        Some(record) if record.agent.is_of_this_boot()? => carry_on(&record).map(drop),
+        Some(_) => Ok(()),
+        // It has died before it wrote the record.
+        None => fs::remove_dir_all(DIRECTORY).unless_gone().map(drop),
+    }
+}
+
+/// Returns whether the work waits for the next boot.
+pub fn is_committed() -> io::Result<bool> {
+    record::path(COMMITTED).try_exists()
+}
+
+/// Serves a request whose client waits.
+pub(crate) fn serve(
+    agent: &Agent,
+    request: &RebootRequest,
+    stream: &UnixStream,
+) -> Result<Reply, Failure> {
+    watched(stream, None, |cancel, observer| match request.ending {
+        Some(ending) => run(agent, request, ending, cancel, observer).map(|()| Reply::Done),
+        None => plan(agent, request, cancel).map(Reply::Planned),
+    })
+}
+
+/// Serves a request whose client is a part of the work. A failure goes to `pmigctl status` and to all terminals.
+pub(crate) fn detached(
+    agent: &Agent,
+    request: &RebootRequest,
+    stream: &mut UnixStream,
+) -> Result<(), Failure> {
+    let client = getsockopt(stream, PeerCredentials)
+        .map_err(io::Error::from)
+        .and_then(|peer| Process::of(peer.pid() as u32));
+    let client = client.map_err(system_error("the client"))?;
+    write_body(stream, &Reply::Done)?;
+    // And its parent has reaped it.
+    Deadline::after(EXIT_LIMIT).wait_until(Duration::from_millis(50), || {
+        matches!(client.find(), Ok(None))
+    });
+    let (cancel, ending) = (Cancel::new(), request.ending.unwrap_or(Ending::Reboot));
+    let checked = plan(agent, request, &cancel).and_then(|plan| {
+        let mut each = plan.members.into_iter().zip(&request.work);
+        each.try_for_each(|(result, work)| {
+            result
+                .map(drop)
+                .map_err(|failure| failure.of_member(&work.name))
+        })
+    });
+    let Err(failure) = checked.and_then(|()| run(agent, request, ending, &cancel, &|_| {})) else {
+        return Ok(());
+    };
+    let refusal = Some(outcome::cause_of(&failure));
+    tracing::error!(refusal, "this host does not reboot");
+    let told = Outcome {
+        refusal,
+        ..Outcome::default()
+    }
+    .publish();
+    let told = told.and_then(|()| {
+        command::run(&[
+            "wall",
+            "pmig: this host does not reboot; `pmigctl status` says why.",
+        ])
+    });
+    told.map(drop)
+        .map_err(system_error("the outcome of the reboot"))
+}

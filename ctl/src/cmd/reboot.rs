@@ -1,0 +1,277 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! `pmigctl reboot`
+
+use crate::cli::output;
+use crate::cli::progress::Progress;
+use crate::cli::reboot::RebootArgs;
+use crate::cmd::context::Context;
+use crate::cmd::interrupt;
+use crate::cmd::next_kernel;
+use crate::cmd::reboot_plan::Plan;
+use crate::cmd::ties;
+use anyhow::Context as _;
+use pmig_agent::api::reboot::Ending;
+use pmig_agent::api::reboot::RebootPlan;
+use pmig_agent::api::reboot::RebootRequest;
+use pmig_agent::client::Client;
+use pmig_agent::cordon::Cordon;
+use pmig_agent::reboot::outcome::cause_of;
+use pmig_agent::reboot::save;
+use pmig_drain::work;
+use pmig_drain::work::ServerWork;
+use pmig_host::process::ProcessFacts;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_runtime::systemd::manager;
+use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::word;
+use pmig_runtime::targets;
+use pmig_sys::kexec;
+use serde::Serialize;
+use std::io;
+
+/// Without these the next boot would leave the services fenced.
+const BOOT_UNITS: [&str; 2] = ["pmig-guard.service", "pmig-resume.service"];
+/// How often the work is listed, if some of it ends meanwhile.
+const ATTEMPTS: usize = 5;
+
+/// Fails unless this host is at rest, and its next boot can end the reboot.
+fn check_host(context: &Context, arguments: &RebootArgs) -> anyhow::Result<()> {
+    let status = Client::connect(&context.socket)?.status()?;
+    for unit in BOOT_UNITS {
+        if !manager::is_init()
+            || word(&properties(Some(unit), "WantedBy")?, "WantedBy").is_empty()
+            || word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded"
+        {
+            anyhow::bail!(
+                "the next boot would not start {unit}: unmask it, or install pmig with its units"
+            );
+        }
+    }
+    let busy = |text: &str| Err(Failure::new(FailureCode::Busy, text).into());
+    if !status.active.is_empty() || !status.in_doubt.is_empty() {
+        return busy("a migration has not ended: see `pmigctl status`");
+    }
+    let is_linked = Client::connect(&context.socket)?
+        .ties()?
+        .iter()
+        .any(|relay| !relay.peer.is_empty() && ties::is_hard(relay));
+    if is_linked && !arguments.at_shutdown {
+        return busy("a job has ties to another host, which a reboot would break: see `pmigctl ties`, and bring it home or sever it");
+    }
+    Ok(())
+}
+
+/// Returns how long this boot took until systemd had started all units, or has taken so far.
+fn boot_ms(skips_firmware: bool) -> anyhow::Result<u64> {
+    let times = properties(None, "FirmwareTimestampMonotonic,FinishTimestampMonotonic")?;
+    // The first counts backwards from the start of the kernel.
+    let [firmware, finish] = ["FirmwareTimestampMonotonic", "FinishTimestampMonotonic"]
+        .map(|name| word(&times, name).parse::<u64>());
+    let finish = match finish? {
+        0 => {
+            nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC)?
+                .tv_sec()
+                .unsigned_abs()
+                * 1_000_000
+        }
+        finish => finish,
+    };
+    Ok((finish + if skips_firmware { 0 } else { firmware? }) / 1000)
+}
+
+fn find_work(arguments: &RebootArgs, dropped: &[String]) -> anyhow::Result<ServerWork> {
+    let mut excepted = Vec::new();
+    for target in &arguments.except {
+        excepted.extend(targets::roots(target)?);
+    }
+    let mut all = work::find(
+        &ProcessFacts::all().context("cannot list the processes")?,
+        &excepted,
+    )?;
+    all.excepted.extend(
+        all.kept
+            .extract_if(.., |work| dropped.contains(&work.name))
+            .map(|work| work.name),
+    );
+    Ok(all)
+}
+
+fn ask(
+    context: &Context,
+    request: RebootRequest,
+    title: &str,
+) -> Result<Option<RebootPlan>, Failure> {
+    let (agent, progress) = (
+        Client::connect(&context.socket)?,
+        Progress::new(title, context.json),
+    );
+    let _guard = interrupt::guard(&agent)?;
+    let reply = agent.reboot(request, |event| progress.show(event));
+    progress.finish();
+    reply
+}
+
+fn make_plan(
+    context: &Context,
+    arguments: &RebootArgs,
+    kernel: &str,
+    all: &ServerWork,
+) -> anyhow::Result<Plan> {
+    let request = RebootRequest {
+        work: all.kept.clone(),
+        accepted: arguments.risks.accept.clone(),
+        ending: None,
+        detaches: false,
+    };
+    let mut found = ask(context, request, "checking")?.context("the agent has sent no plan")?;
+    // This command is in its way. The agent checks it again once that has exited.
+    for (_, result) in all
+        .kept
+        .iter()
+        .zip(&mut found.members)
+        .filter(|(work, _)| all.around.as_ref() == Some(&work.name))
+    {
+        *result = Ok(0);
+    }
+    let mut plan = Plan {
+        kernel: kernel.to_owned(),
+        excepted: all.excepted.clone(),
+        boot_ms: boot_ms(arguments.kexec)?,
+        ..Plan::default()
+    };
+    plan.add(&all.kept, found);
+    Ok(plan)
+}
+
+fn print_json(plan: &Plan, reboots: bool) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Report<'a> {
+        reboots: bool,
+        #[serde(flatten)]
+        plan: &'a Plan,
+    }
+    output::print_json("reboot", Report { reboots, plan })
+}
+
+/// Saves the work, after which the agent reboots.
+fn carry_out(
+    context: &Context,
+    arguments: &RebootArgs,
+    kernel: &str,
+    all: &ServerWork,
+) -> anyhow::Result<()> {
+    let ending = match (arguments.at_shutdown, arguments.kexec) {
+        (true, _) => Ending::Shutdown,
+        (_, true) => next_kernel::load(kernel).map(|()| Ending::Kexec)?,
+        _ => Ending::Reboot,
+    };
+    let request = RebootRequest {
+        work: all.kept.clone(),
+        accepted: arguments.risks.accept.clone(),
+        ending: Some(ending),
+        detaches: all.around.is_some(),
+    };
+    match ask(context, request, "saving") {
+        // The agent has ended, with the host or before it. The next one reboots.
+        Err(_) if save::is_committed()? => Ok(()),
+        Err(failure) if arguments.kexec => {
+            kexec::unload().map_err(Into::into).and(Err(failure.into()))
+        }
+        saved => Ok(saved.map(drop)?),
+    }
+}
+
+/// Plans the reboot, and carries it out if all the work can be kept.
+fn plan_and_reboot(
+    context: &Context,
+    arguments: &RebootArgs,
+    verbose: bool,
+) -> anyhow::Result<ExitStatus> {
+    check_host(context, arguments)?;
+    let kernel = arguments
+        .kernel
+        .clone()
+        .map_or_else(next_kernel::newest, Ok)?;
+    next_kernel::require_module(&kernel)?;
+    let (mut dropped, mut attempts) = (Vec::new(), 0);
+    loop {
+        let all = find_work(arguments, &dropped)?;
+        let plan = make_plan(context, arguments, &kernel, &all)?;
+        let mut must_repeat = |name: &str, failure: &Failure| {
+            attempts += usize::from(!arguments.at_shutdown);
+            if arguments.at_shutdown {
+                eprintln!("pmigctl: {name} is not kept: {}", cause_of(failure));
+                dropped.push(name.to_owned());
+            }
+            arguments.at_shutdown
+                || failure.code == FailureCode::NoSuchProcess && attempts < ATTEMPTS
+        };
+        if plan
+            .restarted
+            .iter()
+            .filter(|lost| must_repeat(&lost.name, &lost.error))
+            .count()
+            != 0
+        {
+            continue;
+        }
+        if !context.json {
+            plan.write(&mut io::stdout().lock(), verbose)?;
+        }
+        if plan.needed_bytes > plan.free_bytes {
+            let text = "the checkpoint may not fit: make room in /var/lib/pmig, or except a large workload";
+            return Err(Failure::new(FailureCode::CheckpointUnwritable, text).into());
+        }
+        let reboots = plan.restarted.is_empty() && !arguments.dry_run;
+        if let Err(error) = reboots
+            .then(|| carry_out(context, arguments, &kernel, &all))
+            .transpose()
+        {
+            let failure = error
+                .downcast_ref::<Failure>()
+                .filter(|failure| failure.code != FailureCode::Cancelled);
+            match failure.and_then(|failure| Some(must_repeat(failure.member.as_ref()?, failure))) {
+                Some(true) => continue,
+                _ => return Err(error),
+            }
+        }
+        match &all.around {
+            _ if context.json => print_json(&plan, reboots)?,
+            _ if !reboots => {}
+            Some(name) => println!("This command ends now, so that {name} can be kept. The reboot follows; if not, `pmigctl status` says why."),
+            None => println!("The work is saved, and this host reboots."),
+        }
+        return Ok(match plan.restarted.is_empty() {
+            true => ExitStatus::Success,
+            false => ExitStatus::NotMovable,
+        });
+    }
+}
+
+/// Reboots this host with its work. What arrived after that was listed would be lost, so nothing may arrive.
+pub(super) fn run(
+    context: &Context,
+    arguments: &RebootArgs,
+    verbose: bool,
+) -> anyhow::Result<ExitStatus> {
+    // It reports a missing agent or missing privileges.
+    Client::connect(&context.socket)?.status()?;
+    if arguments.at_shutdown && save::is_committed()? {
+        return Ok(ExitStatus::Success);
+    }
+    let cordon =
+        Some(Cordon::of(&context.socket)).filter(|cordon| !arguments.dry_run && !cordon.is_set());
+    interrupt::catch()?;
+    cordon
+        .iter()
+        .try_for_each(Cordon::set)
+        .context("cannot mark this host as drained")?;
+    let status = plan_and_reboot(context, arguments, verbose);
+    if let Some(cordon) = cordon.filter(|_| !matches!(status, Ok(ExitStatus::Success))) {
+        cordon.lift().context("cannot undrain this host")?;
+    }
+    status
+}

@@ -1,0 +1,305 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who reboots node2 with `pmigctl reboot`. This script is on node1, and is the client."""
+
+import json
+import shlex
+import socket
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+
+from home_harness import ask, main, main_pid, pmigctl, run, until, write
+from stock_maintenance import (
+    CLIENT_TIMEOUT,
+    REDIS,
+    SERVER,
+    SERVICE_ADDRESS,
+    Check,
+    compose,
+    incus,
+    postgres,
+    shown,
+    site,
+    steady_client,
+    temporary_file,
+    tmux,
+)
+
+ADDRESS, CLIENT = "10.77.0.12", "10.77.0.11"
+DIRECTORY = "/var/lib/pmig/reboot"
+OUTPUT = "/var/tmp/reboot.out"
+Part = Callable[[int, ExitStack], list[Check]]
+
+# The runner is the guest's network manager.
+NETWORK = f"[Unit]\nAfter=network-pre.target\n[Service]\nExecStartPost=ip address replace {SERVICE_ADDRESS}/24 dev eth0\n"
+REFUSALS = f"""table ip refusals {{
+    chain input {{
+        type filter hook input priority 0
+        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} tcp sport != 7788 tcp flags rst counter
+        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} icmp type destination-unreachable @th,240,16 != 7788 counter
+    }}
+}}"""
+FIREWALL = """flush ruleset
+table inet filter {
+    chain input {
+        type filter hook input priority 0; policy drop
+        ct state established,related accept
+        iifname != eth0 accept
+        th dport { 22, 80, 6379, 6380, 7788 } accept
+    }
+}
+"""
+
+
+def prepare() -> None:
+    write(SERVER, "/etc/systemd/system/pmig-runner.service.d/network.conf", NETWORK)
+    run(SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl daemon-reload")
+    # As behind a router. On its own segment, a `connect` to a host that is down fails without any packet.
+    hardware = run(SERVER, "cat /sys/class/net/eth0/address")
+    for address in (ADDRESS, SERVICE_ADDRESS):
+        run(0, f"ip neighbour replace {address} lladdr {hardware} dev eth0 nud permanent")
+    write(0, "/tmp/refusals.nft", REFUSALS)
+    run(0, "nft -f /tmp/refusals.nft && sysctl -q net.ipv4.tcp_syn_retries=15")
+
+
+def await_boot() -> dict:
+    """Returns what `pmigctl status` says about the reboot."""
+    run(SERVER, f"while test -e {DIRECTORY} && ! systemctl --quiet is-failed pmig-resume; do sleep 1; done")
+    until(SERVER, "! systemctl show --value --property ActiveState pmig-resume | grep -q ing$ && pmigctl status")
+    assert run(SERVER, f"find /etc/systemd/system.attached {DIRECTORY} -type f 2>/dev/null; true") == "", journal()
+    return pmigctl(SERVER, "status").get("reboot", {})
+
+
+def journal() -> str:
+    return run(SERVER, "journalctl --boot --unit pmig-guard --unit pmig-resume --unit pmig-agent --output short-monotonic --lines 60")
+
+
+def reboot(command: str = "pmigctl reboot", verb: str = "reboot-by") -> dict:
+    ask("show", SERVER, f"node2# {command}")
+    ask(verb, SERVER, f"{command} &>{OUTPUT} || {{ cat {OUTPUT}; false; }}")
+    for line in run(SERVER, f"cat {OUTPUT}").splitlines():
+        ask("show", SERVER, line)
+    return await_boot()
+
+
+def keeps(parts: list[Part], *reboots: Callable[[], dict]) -> None:
+    prepare()
+    with ExitStack() as stack:
+        checks = [check for part in parts for check in part(0, stack)]
+        for step in reboots:
+            outcome = step()
+            assert outcome["kept"] and not outcome["lost"], (outcome, journal())
+            print(f"RESULT {len(outcome['kept'])} workloads, pause {outcome['pause_ms']} ms")
+            shown(SERVER, "pmigctl status")
+            for check in checks:
+                check(SERVER)
+            counters = run(0, "nft list table ip refusals")
+            assert counters.count("packets 0 ") == 2, counters
+
+
+def same_pid(unit: str) -> Check:
+    pid = main_pid(SERVER, unit)
+
+    def check(host: int) -> None:
+        assert main_pid(host, unit) == pid, unit
+        run(host, f"test $(grep ^NSpid /proc/{pid}/status | wc -w) = 2 && test -z \"$(systemctl show --value -p DropInPaths {unit} | grep zz-pmig)\"")
+
+    return check
+
+
+def start_redis() -> None:
+    run(SERVER, "printf '%s\\n' 'bind * -::*' 'protected-mode no' 'appendonly yes' >>/etc/redis/redis.conf")
+    shown(SERVER, f"systemctl --quiet enable --now {REDIS}")
+
+
+def pushes(port: int, stack: ExitStack) -> Check:
+    """A client with one connection, which adds to a list all the time."""
+    client = stack.enter_context(socket.create_connection((ADDRESS, port), CLIENT_TIMEOUT))
+
+    def push() -> int:
+        client.sendall(b"rpush numbers 1\r\n")
+        return int(client.recv(99)[1:])
+
+    is_served = stack.enter_context(steady_client(push))
+    return lambda _: is_served()
+
+
+def redis(_spare: int, stack: ExitStack) -> list[Check]:
+    start_redis()
+
+    def connect() -> int:
+        with socket.create_connection((ADDRESS, 6379), CLIENT_TIMEOUT) as client:
+            client.sendall(b"incr connections\r\n")
+            return int(client.recv(99)[1:])
+
+    is_served = stack.enter_context(steady_client(connect))
+    return [same_pid(REDIS), pushes(6379, stack), lambda _: is_served()]
+
+
+def outgoing(_spare: int, stack: ExitStack) -> list[Check]:
+    """A job that has connected to this host, and counts its requests in files that a boot deletes."""
+    listener = stack.enter_context(socket.create_server((CLIENT, 7500)))
+    job = f"exec 3<>/dev/tcp/{CLIENT}/7500 4>/tmp/open; while read -u 3; do echo >&4; echo >>/dev/shm/closed; cat /tmp/open /dev/shm/closed | wc -l >&3; done"
+    run(SERVER, f"systemd-run --scope runuser -u user -- env -C / setsid --fork bash -c {shlex.quote(job)} </dev/null &>/dev/null")
+    connection = stack.enter_context(listener.accept()[0])
+
+    def request() -> int:
+        connection.sendall(b"\n")
+        return int(connection.recv(99)) // 2
+
+    is_served = stack.enter_context(steady_client(request))
+    return [lambda _: is_served()]
+
+
+def firewall(_spare: int, _: ExitStack) -> list[Check]:
+    write(SERVER, "/etc/nftables.conf", FIREWALL)
+    run(SERVER, "systemctl enable --now nftables")
+    return [lambda host: print(run(host, "nft list chain inet filter input | grep 'policy drop'"))]
+
+
+def cron(_spare: int, _: ExitStack) -> list[Check]:
+    write(SERVER, "/etc/cron.d/task", "@reboot root echo started >>/var/tmp/task; sleep infinity\n")
+    run(SERVER, "systemctl enable --now cron")
+    task = "pgrep --cgroup /system.slice/cron.service -x sleep"
+    until(SERVER, task)
+    pid = run(SERVER, task)
+
+    def runs_on(host: int) -> None:
+        assert (run(host, task), run(host, "cat /var/tmp/task")) == (pid, "started")
+        run(host, "test -e /run/crond.reboot")
+
+    return [same_pid("cron"), runs_on]
+
+
+def postfix(_spare: int, _: ExitStack) -> list[Check]:
+    run(SERVER, "systemctl enable --now postfix")
+
+    def delivers(host: int) -> None:
+        subject = f"Subject: {time.monotonic_ns()}"
+        run(host, f"echo '{subject}' | sendmail user")
+        until(host, f"grep -q '{subject}' /var/mail/user")
+
+    return [same_pid("postfix"), delivers]
+
+
+def published(_spare: int, stack: ExitStack) -> list[Check]:
+    """A container of the image of `compose`, behind Docker's NAT."""
+    run(SERVER, "docker run --detach --name cache --restart unless-stopped --publish 6380:6379 shop redis-server --protected-mode no --hz 1")
+    until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
+    run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
+
+    def has_policy(host: int) -> None:
+        assert run(host, "docker inspect --format {{.HostConfig.RestartPolicy.Name}} cache") == "unless-stopped"
+
+    return [pushes(6380, stack), has_policy]
+
+
+def by_kexec() -> dict:
+    files, release = "/pmig/kernels/6.12-cloud/boot", run(SERVER, "uname -r")
+    runner = "cp /run/pmig-runner runner && echo runner | busybox cpio -o -H newc"
+    run(SERVER, f"cd /var/tmp && cp {files}/image/vmlinuz /boot/vmlinuz-{release} && ({runner}) | cat {files}/initramfs.cpio - >/boot/initrd.img-{release}")
+    outcome = reboot("pmigctl reboot --kexec")
+    run(SERVER, "journalctl --boot=-1 | grep -q kexec.target && rm /boot/{vmlinuz,initrd.img}-*")
+    return outcome
+
+
+def from_tmux() -> dict:
+    window = "systemd-run --scope tmux new-session -d -s admin </dev/null &>/dev/null"
+    outcome = reboot(f"{window} && tmux send-keys 'pmigctl reboot; echo status $?' Enter")
+    pane = run(SERVER, "tmux capture-pane -p -J -S -")
+    assert "so that tmux: server" in pane and "status 0" in pane, pane
+    return outcome
+
+
+def by_systemctl() -> dict:
+    run(SERVER, "echo PMIG_REBOOT=yes >>/etc/default/pmig && systemctl start pmig-drain")
+    return reboot("systemctl reboot")
+
+
+def refuses() -> None:
+    """It changes nothing while a workload would be restarted."""
+    run(SERVER, "systemd-run --unit monitor busctl monitor")
+    until(SERVER, "ss -xp | grep -q busctl")
+    pid, boot = main_pid(SERVER, "monitor"), run(SERVER, "cat /proc/sys/kernel/random/boot_id")
+    code, text = ask("run", SERVER, "pmigctl reboot")
+    assert code == 4 and f"--except {pid}" in text, text
+    plan = json.loads(run(SERVER, f"pmigctl --json reboot --dry-run --except {pid} 2>/dev/null"))
+    assert [work["name"] for work in plan["kept"]] == [f"{REDIS}.service"] and plan["excepted"] == [f"busctl ({pid})"], plan
+    assert run(SERVER, "systemctl stop monitor; cat /proc/sys/kernel/random/boot_id") == boot
+    assert not pmigctl(SERVER, "status")["drained"]
+
+
+def failures() -> None:
+    """Whatever fails, redis runs once afterwards with all that it has acknowledged, and a job's checkpoint is kept."""
+    prepare()
+    start_redis()
+    refuses()
+    written = []
+
+    def has_data() -> None:
+        until(SERVER, "redis-cli ping | grep PONG")
+        assert run(SERVER, "redis-cli lrange numbers 0 -1").split() == written
+        assert run(SERVER, "pgrep -x redis-server") == str(main_pid(SERVER, REDIS))
+        written.append(str(len(written)))
+        run(SERVER, f"redis-cli rpush numbers {written[-1]} && sync")
+
+    def before_guard(command: str) -> None:
+        """Runs a command once, early in the next boot."""
+        drop_in = "/etc/systemd/system/pmig-guard.service.d/once.conf"
+        write(SERVER, "/root/once", f"rm {drop_in} && sync && {command}\n")
+        write(SERVER, drop_in, "[Service]\nExecStartPre=/bin/sh /root/once\n")
+
+    def restarts(cause: str, outcome: dict) -> dict:
+        lost = {entry["name"]: entry for entry in outcome["lost"]}
+        assert cause in lost[f"{REDIS}.service"]["cause"] and "has not kept" in run(SERVER, "cat /run/motd.d/pmig"), outcome
+        has_data()
+        return lost
+
+    def reset_when(condition: str) -> None:
+        run(SERVER, "systemd-run --unit pmig-asks pmigctl reboot")
+        run(SERVER, f"until {condition}; do sleep 0.01; done; pkill -STOP --oldest -x pmigctl; sync")
+        ask("crash", SERVER)
+
+    has_data()
+    pid = main_pid(SERVER, REDIS)
+    run(SERVER, "mkdir /var/tmp/full && fallocate -l $(($(stat -f -c '%f * %S' /) - (2 << 20))) /var/tmp/full/file; true")
+    code, text = ask("run", SERVER, "pmigctl reboot; status=$?; rm -r /var/tmp/full; exit $status")
+    assert code != 0 and "checkpoint-unwritable" in text and main_pid(SERVER, REDIS) == pid, text
+    has_data()
+
+    reset_when(f"test -e /etc/systemd/system.attached/{REDIS}.service.d/zz-pmig-fence.conf")
+    restarts("before the work was saved", await_boot())
+
+    pid = main_pid(SERVER, REDIS)
+    reset_when(f"test -e {DIRECTORY}/commit.json")
+    assert await_boot()["kept"] == [f"{REDIS}.service"] and main_pid(SERVER, REDIS) == pid, journal()
+    has_data()
+
+    job = int(run(SERVER, "systemd-run --quiet --scope setsid --fork sleep infinity </dev/null &>/dev/null; until pgrep -fx 'sleep infinity'; do :; done"))
+    before_guard(f"dd if=/dev/urandom of={DIRECTORY}/{pid}.pmig bs=4k seek=1 count=1 conv=notrunc")
+    outcome = reboot()
+    restarts("checkpoint-damaged", outcome)
+    assert outcome["kept"] == [f"sleep ({job})"], outcome
+
+    before_guard("rmmod pmig")
+    checkpoint = restarts("not loaded", reboot())[f"sleep ({job})"]["checkpoint"]
+    assert pmigctl(SERVER, f"restore --detach {checkpoint}")["pid"] == job
+
+    write(SERVER, "/etc/systemd/system/pmig-resume.service.d/once.conf", "[Service]\nExecStartPre=/bin/sh -c 'rm /etc/systemd/system/pmig-resume.service.d/once.conf; sync; sleep infinity'\n")
+    ask("reboot-by", SERVER, "pmigctl reboot")
+    until(SERVER, "test ! -e /etc/systemd/system/pmig-resume.service.d/once.conf && sync")
+    ask("crash", SERVER)
+    restarts("again during the restore", await_boot())
+
+
+upgrade = partial(reboot, verb="upgrade-by")
+main(
+    {
+        "one_service": partial(keeps, [redis], upgrade),
+        "jobs": partial(keeps, [tmux, temporary_file, outgoing], from_tmux, by_kexec, by_systemctl),
+        "failures": failures,
+        "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, cron, tmux, outgoing, site], by_kexec, upgrade),
+    }
+)
