@@ -88,6 +88,7 @@ fn policy_of(attribute: u16) -> (u32, u16) {
             || x == Attribute::Ranges as u16
             || x == Attribute::Pids as u16
             || x == Attribute::Arguments as u16
+            || x == Attribute::Ports as u16
             || x == Attribute::Addresses as u16 =>
         {
             (BINARY, u16::MAX)
