@@ -55,6 +55,8 @@ table inet filter {
 
 def prepare() -> None:
     write(SERVER, "/etc/systemd/system/pmig-runner.service.d/network.conf", NETWORK)
+    # It also mounts the disk that has the module of the running kernel.
+    write(SERVER, "/etc/modprobe.d/pmig.conf", "install pmig mount -r /dev/vdb /mnt && insmod /mnt/pmig.ko && umount /mnt\n")
     run(SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl daemon-reload")
     # As behind a router. On its own segment, a `connect` to a host that is down fails without any packet.
     hardware = run(SERVER, "cat /sys/class/net/eth0/address")
@@ -197,9 +199,10 @@ def published(_spare: int, stack: ExitStack) -> list[Check]:
 
 
 def by_kexec() -> dict:
-    files, release = "/pmig/kernels/6.12-cloud/boot", run(SERVER, "uname -r")
+    release = run(SERVER, "uname -r")
     runner = "cp /run/pmig-runner runner && echo runner | busybox cpio -o -H newc"
-    run(SERVER, f"cd /var/tmp && cp {files}/image/vmlinuz /boot/vmlinuz-{release} && ({runner}) | cat {files}/initramfs.cpio - >/boot/initrd.img-{release}")
+    install = f"cp /mnt/vmlinuz /boot/vmlinuz-{release} && ({runner}) | cat /mnt/initramfs.cpio - >/boot/initrd.img-{release}"
+    run(SERVER, f"mount -t virtiofs shared /mnt && cd /var/tmp && {install} && umount /mnt")
     outcome = reboot("pmigctl reboot --kexec")
     run(SERVER, "journalctl --boot=-1 | grep -q kexec.target && rm /boot/{vmlinuz,initrd.img}-*")
     return outcome
@@ -208,6 +211,7 @@ def by_kexec() -> dict:
 def from_tmux() -> dict:
     window = "systemd-run --scope tmux new-session -d -s admin </dev/null &>/dev/null"
     outcome = reboot(f"{window} && tmux send-keys 'pmigctl reboot; echo status $?' Enter")
+    assert not outcome["lost"], (outcome, journal())
     pane = run(SERVER, "tmux capture-pane -p -J -S -")
     assert "so that tmux: server" in pane and "status 0" in pane, pane
     return outcome

@@ -3,12 +3,30 @@
 //! `pmigctl reboot`.
 
 use qemu_tests::boot::STOCK_KERNEL;
+use qemu_tests::rig::Rig;
+use qemu_tests::scenario::play;
 use qemu_tests::Case;
-
-use super::scenario;
+use qemu_tests::Cluster;
+use std::fs;
 
 fn case(name: &str, arguments: &str) -> Case {
-    let case = scenario(name, &format!("stock_reboot.py {arguments}"));
+    let script = format!("stock_reboot.py {arguments}");
+    let body = move |cluster: &Cluster| {
+        // What `--kexec` loads.
+        let boot = Rig::find()?
+            .products()
+            .join("kernels")
+            .join(STOCK_KERNEL)
+            .join("boot");
+        for (from, to) in [
+            ("image/vmlinuz", "vmlinuz"),
+            ("initramfs.cpio", "initramfs.cpio"),
+        ] {
+            fs::copy(boot.join(from), cluster.shared().join(to))?;
+        }
+        play(cluster, &cluster.stock_servers()?, &script).map(drop)
+    };
+    let case = Case::new(name, body).stock();
     case.kernels(&[STOCK_KERNEL]).spoils().timeout(1200)
 }
 
