@@ -121,7 +121,7 @@ def day(by_user=0):
         job(f"socket.socket(type=socket.SOCK_DGRAM).sendto(b'metric', {server.getsockname()})", 6)
         assert server.recv(9) == b"metric"
     job(f"running = subprocess.Popen(['{TOP}/cat'], stdin=subprocess.PIPE)")
-    assert "not permitted" in run(0, f"! cp /usr/bin/echo {TOP}/cat 2>&1")
+    assert "Text file busy" in run(0, f"! cp /usr/bin/echo {TOP}/cat 2>&1")
     job("_ = running.communicate()")
     until(0, f"cp /usr/bin/echo {TOP}/cat")
     sandboxes(job, other.pid)

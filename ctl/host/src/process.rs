@@ -134,6 +134,11 @@ impl ProcessFacts {
         is_init && self.uid == 0 && self.comm == "pmig-init"
     }
 
+    /// Returns whether this guards the program of a visitor, which is its executable.
+    fn is_guard(&self) -> bool {
+        self.uid == 0 && self.comm.as_bytes() == program::GUARD.to_bytes()
+    }
+
     fn is_self_test(&self) -> bool {
         self.command.split(' ').rev().nth(1) == Some(SELF_TEST_VERB)
     }
@@ -146,7 +151,7 @@ impl ProcessFacts {
             &selection::KERNEL_THREAD
         } else if self.pid == 1 || self.is_keeper() {
             &selection::INIT
-        } else if program::is_relay(&self.executable) {
+        } else if program::is_relay(&self.executable) || self.is_guard() {
             &selection::MIGRATED
         } else if own.line.contains(&self.pid)
             || (self.executable == own.executable

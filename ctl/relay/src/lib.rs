@@ -48,6 +48,7 @@ pub mod program;
 
 mod deputy;
 pub mod forwarder;
+pub mod guard;
 pub mod proxy;
 mod session;
 
@@ -114,6 +115,10 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
             forwarder::run(mailbox, is_home)
         }
         (mailbox, Setup::Session { uid }, _fifo) => session::run(&mailbox, uid),
+        (_, Setup::Guards, mut files) => {
+            drop(std::panic::take_hook());
+            guard::serve(&forker, files.pop().ok_or(io::ErrorKind::InvalidData)?)
+        }
         (mailbox, Setup::Trial, _) => {
             mailbox.sign(mailbox::STARTED);
             Ok(())

@@ -56,6 +56,8 @@ pub const FORWARDER: &std::ffi::CStr = c"pmig-forward";
 pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
 /// The `comm` of a homefs client.
 pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
+/// The `comm` of a [guard](crate::guard), and of its parent.
+pub const GUARD: &std::ffi::CStr = c"pmig-guard";
 /// The `comm` of the leader of a logind session.
 pub const SESSION: &std::ffi::CStr = c"pmig-session";
 /// What a homefs client serves.
@@ -178,15 +180,16 @@ impl Spawned {
     }
 }
 
-/// Executes this program again with this PID and these arguments, which are separated by NUL. Fails with `EEXIST` if the PID is
-/// in use. It does not wait.
-pub fn spawn_as(pid: u32, arguments: &[u8], setup: FilesSetup, file: OwnedFd) -> io::Result<()> {
+/// Executes this program again with these arguments, which are separated by NUL. Fails with `EEXIST` if it is to have a `pid` that
+/// is in use. It does not wait.
+pub fn spawn_as(
+    pid: Option<u32>,
+    arguments: &[u8],
+    setup: &Setup,
+    file: OwnedFd,
+) -> io::Result<()> {
     let (own, theirs) = mailbox::pair()?;
-    mailbox::send(
-        own.as_fd(),
-        &Setup::Files(setup),
-        &[own.as_fd(), file.as_fd()],
-    )?;
+    mailbox::send(own.as_fd(), setup, &[own.as_fd(), file.as_fd()])?;
     let arguments = arguments.split(|byte| *byte == 0).map(CString::new);
     let lists = [
         &arguments.collect::<Result<Vec<_>, _>>()?[..],

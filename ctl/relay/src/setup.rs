@@ -38,6 +38,8 @@ pub enum Setup {
         /// Whether it is on the old host.
         is_home: bool,
     },
+    /// The parent of a file server's [guards](crate::guard). It comes with a socket for the requests.
+    Guards,
 }
 
 /// What a deputy needs to know.

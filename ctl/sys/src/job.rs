@@ -140,10 +140,10 @@ pub fn has_child(id: u32, is_group: bool) -> bool {
     id != 0 && finds_child(if is_group { libc::P_PGID } else { libc::P_PID }, id)
 }
 
-/// Executes `program` in a child with this PID, a process group of its own, all signals blocked, and `input` as its stdin. Fails
+/// Executes `program` in a child with this PID, if any, a process group of its own, all signals blocked, and `input` as its stdin. Fails
 /// with `EEXIST` if the PID is in use. A child that cannot execute it exits with 127.
 pub fn spawn_with_pid(
-    pid: u32,
+    pid: Option<u32>,
     program: &CStr,
     lists: [&[CString]; 2],
     input: BorrowedFd<'_>,
@@ -156,8 +156,10 @@ pub fn spawn_with_pid(
     });
     // SAFETY: it consists of integers.
     let mut how: libc::clone_args = unsafe { std::mem::zeroed() };
-    (how.exit_signal, how.set_tid, how.set_tid_size) =
-        (libc::SIGCHLD as u64, &raw const pid as u64, 1);
+    how.exit_signal = libc::SIGCHLD as u64;
+    if let Some(pid) = &pid {
+        (how.set_tid, how.set_tid_size) = (ptr::from_ref(pid) as u64, 1);
+    }
     let usual = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
     // SAFETY: `how` and `pid` outlive the call. The child has a copy of the memory, makes only async-signal-safe calls with
     // the null-terminated lists above, and never returns.
@@ -231,6 +233,12 @@ impl Forker {
         // SAFETY: there is no other thread that could hold a lock.
         let pid = check_errno(unsafe { libc::fork() }.into())?;
         Ok((pid != 0).then_some(pid as u32))
+    }
+
+    /// Lets the children end without becoming zombies.
+    pub fn reap_automatically(&self) {
+        // SAFETY: `SIG_IGN` runs no code. The call fails only for another signal.
+        unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
     }
 }
 

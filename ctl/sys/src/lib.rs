@@ -17,7 +17,6 @@ pub mod landlock;
 pub mod memory;
 pub mod namespace;
 pub mod net;
-pub mod open_gate;
 pub mod pam;
 pub mod park;
 pub mod sync;
@@ -48,6 +47,7 @@ pub mod stored;
 pub mod walk;
 
 pub mod command;
+pub mod exe_file;
 pub mod lease_set;
 pub mod mount;
 pub mod seccomp;

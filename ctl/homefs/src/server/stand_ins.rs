@@ -13,6 +13,7 @@ use pmig_relay::files::StandIn;
 use pmig_relay::mailbox;
 use pmig_relay::poll;
 use pmig_relay::program;
+use pmig_relay::setup::Setup;
 use pmig_sys::job;
 use pmig_sys::process;
 use std::io;
@@ -41,14 +42,14 @@ pub(super) struct StandIns {
 impl Entry {
     fn start(&mut self) -> io::Result<()> {
         let (own, theirs) = mailbox::pair()?;
-        let setup = FilesSetup::StandIn(self.of.clone());
+        let setup = Setup::Files(FilesSetup::StandIn(self.of.clone()));
         let arguments = self
             .of
             .arguments
             .strip_suffix(&[0])
             .unwrap_or(&self.of.arguments);
-        match credentials::as_root(|| program::spawn_as(self.of.host_pid, arguments, setup, theirs))
-        {
+        let pid = Some(self.of.host_pid);
+        match credentials::as_root(|| program::spawn_as(pid, arguments, &setup, theirs)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             result => result.map(|()| self.socket = Some(own)),
         }

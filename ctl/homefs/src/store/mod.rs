@@ -11,7 +11,7 @@ mod tests;
 use crate::paths;
 use crate::paths::Inode;
 use crate::paths::Roots;
-use crate::programs::ProgramGuard;
+use crate::programs;
 use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
@@ -32,6 +32,7 @@ use nix::fcntl::FallocateFlags;
 use nix::sys::statvfs;
 use nix::unistd;
 use nix::unistd::AccessFlags;
+use pmig_relay::guard::Guard;
 use pmig_sys::file;
 use pmig_sys::xattr;
 use std::collections::HashMap;
@@ -42,6 +43,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -73,7 +75,7 @@ struct OpenFile {
     inode: Inode,
     /// Whether only a worker may use it, because its file system may hang.
     is_remote: bool,
-    program: Option<ProgramGuard>,
+    program: Option<Arc<Guard>>,
 }
 
 /// What the sessions have open in the served directories.
@@ -292,7 +294,7 @@ impl Store {
     /// Keeps an open file from being overwritten, if it is a program.
     pub(crate) fn protect(&mut self, session: SessionId, handle: Handle) -> io::Result<()> {
         let open = self.files.get_mut(&(session, handle)).ok_or(Errno::EBADF)?;
-        open.program = ProgramGuard::new(&open.file)?;
+        open.program = programs::guard(&open.file)?;
         Ok(())
     }
 

@@ -37,7 +37,14 @@ fn a_running_program_cannot_be_overwritten_at_home() {
     assert!(first.wait().expect("a status").success());
     // Its answer follows the close.
     view.run("ls /");
-    assert_eq!(write_error(&view, "cat"), Some(ErrorKind::PermissionDenied));
+    assert_eq!(
+        write_error(&view, "cat"),
+        Some(ErrorKind::ExecutableFileBusy)
+    );
+    assert_eq!(
+        nix::unistd::truncate(&view.home.join("cat"), 0),
+        Err(nix::errno::Errno::ETXTBSY)
+    );
     let at_home = Command::new(view.home.join("cat"))
         .arg("/dev/null")
         .status();
@@ -48,7 +55,10 @@ fn a_running_program_cannot_be_overwritten_at_home() {
     );
 
     view.0.reboot(|| ());
-    assert_eq!(write_error(&view, "cat"), Some(ErrorKind::PermissionDenied));
+    assert_eq!(
+        write_error(&view, "cat"),
+        Some(ErrorKind::ExecutableFileBusy)
+    );
     assert!(second.wait().expect("a status").success());
     until(|| write_error(&view, "cat").is_none());
 
@@ -96,7 +106,7 @@ fn a_restore_protects_its_programs_and_no_scripts() {
     let mut job = start_echo(&rig, "exec cat 3<program 4<script");
     assert_eq!(
         ["program", "script"].map(|name| write_error(&rig, name)),
-        [Some(ErrorKind::PermissionDenied), None]
+        [Some(ErrorKind::ExecutableFileBusy), None]
     );
     assert!(job.wait().expect("a status").success());
     until(|| write_error(&rig, "program").is_none());

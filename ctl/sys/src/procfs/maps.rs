@@ -15,6 +15,8 @@ use std::ops::Range;
 pub struct Mapping<'a> {
     /// Its addresses.
     pub range: Range<u64>,
+    /// As for `mmap`.
+    pub protection: i32,
     /// Whether it is `MAP_PRIVATE`.
     pub is_private: bool,
     /// Whether it has an inode.
@@ -37,9 +39,13 @@ fn line(text: &str) -> Option<Mapping<'_>> {
     let mut words = text.splitn(6, ' ');
     let (start, end) = words.next()?.split_once('-')?;
     let address = |text| u64::from_str_radix(text, 16).ok();
+    let permissions = words.next()?;
+    let bits = [libc::PROT_READ, libc::PROT_WRITE, libc::PROT_EXEC];
+    let set = permissions.bytes().zip(bits).filter(|one| one.0 != b'-');
     Some(Mapping {
         range: address(start)?..address(end)?,
-        is_private: words.next()?.ends_with('p'),
+        protection: set.map(|(_, bit)| bit).sum(),
+        is_private: permissions.ends_with('p'),
         has_file: words.nth(2)? != "0",
         name: words.next().unwrap_or_default().trim_ascii_start(),
     })
