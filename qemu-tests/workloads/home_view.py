@@ -72,14 +72,12 @@ print(socket.socket(socket.AF_UNIX).connect_ex(bytes(1) + b'sandbox'), libc.kill
 
 
 def confined_at_home():
-    """A ring that has connected is a risk, and a domain from before the move holds for connections to the home node."""
+    """A ring is a risk, and a domain from before the move holds for connections to the home node."""
     job = Evaluator(SOURCES)
     job("import ctypes; libc = ctypes.CDLL(None)")
     job("ring = libc.syscall(425, 1, ctypes.create_string_buffer(120))")
-    # The opcode of the first SQE becomes IORING_OP_CONNECT. Python's mmap has a descriptor of its own.
-    job("entries = mmap.mmap(ring, 64, offset=0x10000000); entries[0] = 16; os.close(ring)")
     is_refused(job.pid, "io-uring-network")
-    job("entries.close()")
+    job("os.close(ring)")
     with serve(socket.AF_INET, ("127.0.0.1", 0)) as first, serve(socket.AF_INET, ("127.0.0.1", 0)) as second:
         ports = [server.getsockname()[1] for server in (first, second)]
         job("ruleset = libc.syscall(444, struct.pack('3Q', 0, 2, 0), 24, 0)")

@@ -435,3 +435,13 @@ for name in ('\\0own', '\\0other'):
     );
     view.wait_for_report("@other");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_visitor_gets_no_ring_with_which_to_reach_this_hosts_ports() {
+    let program = "
+import ctypes
+libc = ctypes.CDLL(None, use_errno=True)
+print(libc.syscall(425, 1, ctypes.create_string_buffer(120)), errno.errorcode.get(ctypes.get_errno()))";
+    assert_eq!(Served::view().python(program), "-1 ENOSYS\n");
+}

@@ -179,7 +179,7 @@ obstacles! {
         "the POSIX write lock on {object} would be free for a moment, since the home node has it on a network mount",
         "try again when the program has released it";
     IO_URING_NETWORK, Risk, Source, "F19", "io-uring-network",
-        "{object} is an io_uring that connects or sends messages, so its localhost would be the destination's",
+        "{object} is an io_uring, through which localhost would be the destination's",
         "disable io_uring in the program";
     DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
         "the working directory {object} is neither on a network file system nor copied",

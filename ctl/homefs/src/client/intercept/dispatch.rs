@@ -60,6 +60,8 @@ impl Interceptor {
                 libc::SYS_connect => self.connect(listener, call),
                 libc::SYS_sendto | libc::SYS_sendmsg | libc::SYS_sendmmsg => self.send(call),
                 libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
+                // Its requests would pass by the filter. Programs expect this of older kernels and of containers.
+                libc::SYS_io_uring_setup => Ok(Verdict::Failed(libc::ENOSYS)),
                 libc::SYS_syncfs => self.syncfs(call),
                 libc::SYS_sync => self.sync(call),
                 _ => self.kill(call),

@@ -32,8 +32,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 
-/// `IORING_OP_SENDMSG`, `IORING_OP_CONNECT` and `IORING_OP_SENDMSG_ZC`
-const ADDRESSING_OPCODES: [u8; 3] = [9, 16, 48];
+const IORING_OP_NOP: u8 = 0;
+const IORING_OP_EPOLL_CTL: u8 = 29;
 /// The size of `struct io_uring_sqe`, which begins with its opcode.
 const SQE_SIZE: usize = 64;
 
@@ -139,25 +139,25 @@ pub(super) fn announce_domains(helper: &Vessel, tree: &Tree) -> Result<(), Vesse
     helper.run(&list).map(drop)
 }
 
-/// Returns whether the latest SQEs, which stay after their submission, may name a peer. A survey has none.
-fn names_peers(ring: &RingImage) -> bool {
-    ring.data.iter().any(|(data, bytes)| {
-        let mut opcodes = bytes.iter().step_by(SQE_SIZE);
-        data.region.get() == REGION_SUBMISSIONS
-            && opcodes.any(|opcode| ADDRESSING_OPCODES.contains(opcode))
-    })
+/// Returns whether `rings` may come to connect or to send. All may but those of libuv, which only batch `epoll_ctl`, as their
+/// latest SQEs show. A survey has no contents, and leaves that to the freeze.
+fn may_name_peers(rings: &[RingImage]) -> bool {
+    let pieces = || rings.iter().flat_map(|ring| &ring.data);
+    let submissions = pieces().filter(|(data, _)| data.region.get() == REGION_SUBMISSIONS);
+    let opcodes = submissions.flat_map(|(_, bytes)| bytes.iter().step_by(SQE_SIZE));
+    let used = BTreeSet::from_iter(opcodes.filter(|opcode| **opcode != IORING_OP_NOP));
+    pieces().next().is_some() && !used.into_iter().eq([&IORING_OP_EPOLL_CTL])
 }
 
-/// On the home node: returns the rings by which a visitor would get around the filter.
+/// On the home node: returns the rings by which a visitor could get around the filter.
 pub(super) fn risks(tree: &Tree) -> Vec<Found> {
     let becomes_visitor = tree.homefs.view().is_some() && !tree.homefs.is_away();
-    let rings = tree
-        .rings
-        .iter()
-        .filter(|ring| becomes_visitor && names_peers(ring));
-    rings
-        .map(|ring| of_file(tree, &tree.uses(), ring.id(), &source::IO_URING_NETWORK))
-        .collect()
+    if !becomes_visitor || !may_name_peers(&tree.rings) {
+        return Vec::new();
+    }
+    let uses = tree.uses();
+    let risk = |ring: &RingImage| of_file(tree, &uses, ring.id(), &source::IO_URING_NETWORK);
+    tree.rings.iter().map(risk).collect()
 }
 
 #[cfg(test)]
@@ -193,20 +193,23 @@ mod tests {
     }
 
     #[test]
-    fn only_submissions_that_may_name_a_peer_count() {
-        // libuv submits `IORING_OP_EPOLL_CTL`, which is 29.
-        for (region, offset, byte, expected) in [
-            (REGION_SUBMISSIONS, 64, 16, true),
-            (REGION_SUBMISSIONS, 64, 29, false),
-            (REGION_SUBMISSIONS, 68, 16, false),
-            (REGION_QUEUES, 64, 16, false),
-        ] {
-            let (mut data, mut bytes) = (RingData::new_zeroed(), vec![0; 128]);
-            data.region.set(region);
-            bytes[offset] = byte;
+    fn only_rings_that_batch_epoll_ctl_are_harmless() {
+        const READ: u8 = 22;
+        let ring = |opcodes: &[u8]| {
             let mut ring = RingImage::from(Ring::new_zeroed());
-            ring.data.push((data, bytes));
-            assert_eq!(names_peers(&ring), expected, "{region} {offset} {byte}");
-        }
+            let sqe = |opcode: &u8| [&[*opcode][..], &[7; SQE_SIZE - 1]].concat();
+            let sqes = opcodes.iter().flat_map(sqe).collect();
+            for (region, bytes) in [(REGION_QUEUES, vec![READ]), (REGION_SUBMISSIONS, sqes)] {
+                let mut data = RingData::new_zeroed();
+                data.region.set(region);
+                ring.data.push((data, bytes));
+            }
+            ring
+        };
+        let libuv = || ring(&[IORING_OP_EPOLL_CTL, IORING_OP_NOP]);
+        assert!(!may_name_peers(&[libuv(), ring(&[])]));
+        assert!(may_name_peers(&[libuv(), ring(&[READ])]));
+        assert!(may_name_peers(&[ring(&[])]));
+        assert!(!may_name_peers(&[RingImage::from(Ring::new_zeroed())]));
     }
 }
