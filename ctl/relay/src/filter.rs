@@ -9,7 +9,7 @@ use pmig_wire::seccomp::VIEW_MARK;
 /// The most PIDs. Each takes two of `BPF_MAXINSNS`.
 pub const MAX_PIDS: usize = 2000;
 /// The calls that it hands over whatever their arguments are.
-const ALWAYS: [i64; 8] = [
+const ALWAYS: [i64; 10] = [
     libc::SYS_connect,
     libc::SYS_sendmmsg,
     libc::SYS_listen,
@@ -18,6 +18,8 @@ const ALWAYS: [i64; 8] = [
     libc::SYS_sync,
     libc::SYS_landlock_restrict_self,
     libc::SYS_io_uring_setup,
+    libc::SYS_inotify_add_watch,
+    libc::SYS_fanotify_init,
 ];
 /// The calls that may name a receiver, each with the index of an argument, some bits, and whether it is handed over if that
 /// has one of them, or if it has none. A filter cannot read a `struct msghdr`, so only the proxy's messages are left alone.

@@ -282,3 +282,18 @@ fn what_home_adds_is_found_in_a_directory_that_cannot_be_listed() {
     );
     assert_eq!(view.run("cat /etc/only-home/d/f"), "text\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_watch_that_would_miss_changes_at_home_fails_and_is_reported() {
+    let view = Served::view_of("mkdir work; ln -s /work link; ln -s /usr/share system");
+    let program = "
+import ctypes
+libc = ctypes.CDLL(None, use_errno=True)
+watcher = libc.inotify_init()
+for path in (b'/usr/bin', b'/system', b'/work', b'link', b'/missing'):
+    number = libc.inotify_add_watch(watcher, path, 0x100)
+    print(number if number > 0 else errno.errorcode[ctypes.get_errno()], end=' ')";
+    assert_eq!(view.python(program), "1 2 ENOTSUP ENOTSUP ENOENT ");
+    view.wait_for_report("a watch would miss what changes at home");
+}

@@ -43,7 +43,7 @@ const NSCD: &[u8] = b"/var/run/nscd/socket";
 const LOOPBACK_LIMIT: Duration = Duration::from_secs(30);
 
 /// Opens the file at a task's path with `O_PATH`.
-fn resolve(tid: u32, path: &[u8]) -> io::Result<File> {
+pub(super) fn resolve(tid: u32, path: &[u8]) -> io::Result<File> {
     let open = |start: &File, path: &[u8], how| {
         let how = OpenHow::new()
             .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)

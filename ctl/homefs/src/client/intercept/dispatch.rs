@@ -62,6 +62,8 @@ impl Interceptor {
                 libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
                 // Its requests would pass by the filter. Programs expect this of older kernels and of containers.
                 libc::SYS_io_uring_setup => Ok(Verdict::Failed(libc::ENOSYS)),
+                libc::SYS_inotify_add_watch => self.add_watch(call),
+                libc::SYS_fanotify_init => Ok(self.deny_watch("fanotify_init", libc::ENOSYS)),
                 libc::SYS_syncfs => self.syncfs(call),
                 libc::SYS_sync => self.sync(call),
                 _ => self.kill(call),

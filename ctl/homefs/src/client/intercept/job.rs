@@ -131,6 +131,13 @@ impl Job {
         Self { device }
     }
 
+    /// Returns whether an inotify instance watches a served file (`inotify_fdinfo()`, fs/notify/fdinfo.c).
+    pub(super) fn is_watched_by(&self, (task, fd): Holder) -> io::Result<bool> {
+        let device = libc::major(self.device) << 20 | libc::minor(self.device);
+        let text = inspecting(procfs::read_to_string(procfs::path::fdinfo(task, fd)))?;
+        Ok(text.contains(&format!(" sdev:{device:x} ")))
+    }
+
     pub(super) fn serves(&self, file: &File) -> io::Result<bool> {
         Ok(file::status_of_cached(file.as_fd())?.device == self.device)
     }

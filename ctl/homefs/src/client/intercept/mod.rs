@@ -17,6 +17,7 @@ pub(crate) mod known;
 mod landlock;
 pub(super) mod listeners;
 mod overlays;
+mod watches;
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;
