@@ -601,7 +601,7 @@ fn tree_with(sockets: &[(RawFd, [SocketAddr; 2])]) -> Tree {
         tree.inet_sockets
             .push(InetSocketImage::new(inet::InetSocket {
                 socket: id.into(),
-                family: inet::IPV4.into(),
+                family: to_wire(own.ip()).0.into(),
                 protocol: inet::TCP.into(),
                 state: state.into(),
                 backlog: 8.into(),
@@ -827,8 +827,14 @@ fn a_wildcard_udp_port_is_forwarded_for_localhost_and_named_for_the_rest() -> io
 
 #[test]
 #[ignore = "needs root"]
-fn a_udp_server_on_an_address_that_stays_sees_its_client_and_replies() -> io::Result<()> {
-    let addresses = [1, 2].map(|host| SocketAddr::from(([203, 0, 113, host], 53)));
+fn a_udp_server_on_an_address_that_stays_reaches_its_clients_and_fails_for_others() -> io::Result<()>
+{
+    reaches_only_clients([1, 2].map(|host| ([203, 0, 113, host], 53).into()))?;
+    reaches_only_clients([1, 2].map(|host| ([0x2001, 0xdb8, 0, 0, 0, 0, 0, host], 53).into()))
+}
+
+/// Takes the addresses of the server and of its client.
+fn reaches_only_clients(addresses: [SocketAddr; 2]) -> io::Result<()> {
     let mut tree = udp_tree(addresses[0]);
     lift_for_maintenance(&mut tree)?;
     restore::connect(&mut tree)?;
@@ -848,6 +854,14 @@ fn a_udp_server_on_an_address_that_stays_sees_its_client_and_replies() -> io::Re
     let (replies, _) = clients.wait(server.as_fd(), LIMIT)?;
     assert_eq!(replies[0].addresses, addresses);
     assert_eq!(replies[0].payload, b"reply");
+    let send = |port| {
+        server
+            .send_to(b"notify", (addresses[1].ip(), port))
+            .map_err(|error| error.kind())
+    };
+    assert_eq!(send(54), Err(io::ErrorKind::NetworkUnreachable));
+    drop(clients);
+    assert_eq!(send(53), Err(io::ErrorKind::NetworkUnreachable));
     Ok(())
 }
 

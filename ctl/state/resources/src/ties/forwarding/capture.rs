@@ -556,7 +556,7 @@ fn gap_of(tree: &Tree, port: &Port) -> &'static str {
     match port {
         Port::Published { .. } => "; it refuses new clients while the engine removes the container",
         Port::Udp { address } if !address.ip().is_loopback() => {
-            "; it loses the datagrams that arrive during the switchover, and all that it sends to others than forwarded clients; restart the service if that address moves later"
+            "; it loses the datagrams that arrive during the switchover, and gets an error when it sends to others than forwarded clients; restart the service if that address moves later"
         }
         Port::Udp { .. } => "; it loses the datagrams that arrive during the switchover",
         Port::Unix { path, .. } if is_removed(path) => {

@@ -6,6 +6,7 @@
 
 use crate::ties::forwarding::delivery::Delivery;
 use crate::ties::forwarding::port::Port;
+use crate::ties::forwarding::routes;
 use nix::sched::CloneFlags;
 use nix::sys::stat::fstat;
 use pmig_proto::Target;
@@ -25,6 +26,7 @@ use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A new flow beyond these replaces the one whose client has been silent the longest.
@@ -46,14 +48,32 @@ pub fn receive(socket: &UdpSocket) -> io::Result<(Vec<u8>, SocketAddr)> {
     Ok((buffer[..length].to_vec(), sender))
 }
 
+/// The socket of one client.
+#[derive(Debug)]
+struct Flow {
+    socket: UdpSocket,
+    /// The scratch network namespace that has a [rule](routes) for it, and its address.
+    rule: Option<(Arc<OwnedFd>, SocketAddr)>,
+}
+
+impl Drop for Flow {
+    fn drop(&mut self) {
+        if let Some((scratch, client)) = &self.rule
+            && let Err(error) = setns::within(scratch.as_fd(), || routes::set(*client, false))
+        {
+            tracing::warn!(%error, %client, "datagrams to a former client will be lost without an error");
+        }
+    }
+}
+
 /// The UDP clients of one host and one workload.
 #[derive(Debug)]
 pub struct Flows {
     delivery: Delivery,
     /// The network namespace of the workload's socket for each port; `None` for the host's.
-    networks: HashMap<SocketAddr, Option<OwnedFd>>,
+    networks: HashMap<SocketAddr, Option<Arc<OwnedFd>>>,
     /// By [`Datagram::addresses`], the most recently used first.
-    sockets: VecDeque<([SocketAddr; 2], UdpSocket)>,
+    sockets: VecDeque<([SocketAddr; 2], Flow)>,
 }
 
 impl Flows {
@@ -73,14 +93,14 @@ impl Flows {
             .sockets
             .iter()
             .position(|(addresses, _)| *addresses == datagram.addresses);
-        let socket = match known.and_then(|index| self.sockets.remove(index)) {
-            Some((_, socket)) => socket,
+        let flow = match known.and_then(|index| self.sockets.remove(index)) {
+            Some((_, flow)) => flow,
             None => self
                 .open(datagram.addresses)
                 .map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error))?,
         };
-        socket.send(&datagram.payload)?;
-        self.sockets.push_front((datagram.addresses, socket));
+        flow.socket.send(&datagram.payload)?;
+        self.sockets.push_front((datagram.addresses, flow));
         self.sockets.truncate(MAX_FLOWS);
         Ok(())
     }
@@ -96,30 +116,34 @@ impl Flows {
         let network = net::namespace(self.delivery.listener(&port)?.1.as_fd())?;
         let own = setns::file(THREAD_SELF, CloneFlags::CLONE_NEWNET)?;
         let is_scratch = fstat(&network)?.st_ino != fstat(&own)?.st_ino;
-        self.networks.insert(address, is_scratch.then_some(network));
+        self.networks
+            .insert(address, is_scratch.then(|| Arc::new(network)));
         Ok(())
     }
 
-    fn open(&self, [local, client]: [SocketAddr; 2]) -> io::Result<UdpSocket> {
-        let socket = match self.networks.get(&local) {
-            Some(Some(scratch)) if client != local => {
-                UdpSocket::from(setns::within(scratch.as_fd(), || {
-                    network::bound(libc::SOCK_DGRAM, client)
-                })?)
-            }
+    fn open(&self, [local, client]: [SocketAddr; 2]) -> io::Result<Flow> {
+        let flow = match self.networks.get(&local) {
+            Some(Some(scratch)) if client != local => Flow {
+                socket: setns::within(scratch.as_fd(), || {
+                    let socket = network::bound(libc::SOCK_DGRAM, client)?;
+                    routes::set(client, true).map(|()| socket.into())
+                })?,
+                rule: Some((scratch.clone(), client)),
+            },
             // Its port may be in use here.
-            Some(None) if local.ip().is_loopback() && client.ip().is_loopback() => {
-                UdpSocket::bind((client.ip(), 0))?
-            }
+            Some(None) if local.ip().is_loopback() && client.ip().is_loopback() => Flow {
+                socket: UdpSocket::bind((client.ip(), 0))?,
+                rule: None,
+            },
             _ => {
                 return Err(io::Error::other(
                     "the socket there cannot be shown its address",
                 ))
             }
         };
-        socket.set_nonblocking(true)?;
-        socket.connect(local)?;
-        Ok(socket)
+        flow.socket.set_nonblocking(true)?;
+        flow.socket.connect(local)?;
+        Ok(flow)
     }
 
     /// Waits at most `limit` for replies, or for input on `other`. Returns them, and whether there is such input.
@@ -132,13 +156,13 @@ impl Flows {
         entries.extend(
             self.sockets
                 .iter()
-                .map(|(_, socket)| poll::entry(socket.as_fd(), libc::POLLIN)),
+                .map(|(_, flow)| poll::entry(flow.socket.as_fd(), libc::POLLIN)),
         );
         job::poll(&mut entries, Some(limit))?;
         let mut replies = Vec::new();
-        for ((addresses, socket), entry) in self.sockets.iter().zip(&entries[1..]) {
+        for ((addresses, flow), entry) in self.sockets.iter().zip(&entries[1..]) {
             // An error says that the workload has closed its socket, which the next delivery finds.
-            if let Some(Ok((payload, _))) = (entry.revents != 0).then(|| receive(socket)) {
+            if let Some(Ok((payload, _))) = (entry.revents != 0).then(|| receive(&flow.socket)) {
                 replies.push(Datagram {
                     addresses: *addresses,
                     payload,

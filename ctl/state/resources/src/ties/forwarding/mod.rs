@@ -10,4 +10,5 @@ pub mod delivery;
 pub mod flows;
 pub mod port;
 pub mod restore;
+mod routes;
 pub mod transplant;

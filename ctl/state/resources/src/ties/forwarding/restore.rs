@@ -11,6 +11,7 @@ use crate::ties::forwarding::capture::is_plain_udp;
 use crate::ties::forwarding::capture::is_udp_server;
 use crate::ties::forwarding::capture::is_unfiltered;
 use crate::ties::forwarding::capture::MigratedQueue;
+use crate::ties::forwarding::routes;
 use crate::ties::options;
 use crate::ties::restore::make_inet_ends;
 use nix::fcntl::fcntl;
@@ -33,6 +34,7 @@ use pmig_sys::net;
 use pmig_sys::setns;
 use pmig_vessels::opener::status_flags;
 use pmig_wire::inet::property;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
@@ -108,8 +110,16 @@ fn stranded_udp_servers(tree: &Tree) -> io::Result<Vec<(u32, OwnedFd)>> {
         if !servers.is_empty() {
             endpoints::enter_scratch_network()?;
         }
+        let family = |end: &&InetSocketImage| match end.own().ip().to_canonical() {
+            IpAddr::V4(_) => libc::AF_INET,
+            IpAddr::V6(_) => libc::AF_INET6,
+        };
+        for family in BTreeSet::from_iter(servers.iter().map(family)) {
+            routes::close_all(family)?;
+        }
         let mut all = Vec::new();
         for end in &servers {
+            routes::set(end.own(), true)?;
             let server = net::socket(end.socket.family.get() as i32, libc::SOCK_DGRAM, 0)?;
             configure(&server, end)?;
             // A local route is not enough to use an IPv6 address.
