@@ -169,17 +169,21 @@ fn frames_grow(tree: &Tree, image: &Image, then: &CpuFacts, now: &CpuFacts) -> b
         || then.saves_more_on(now, glibc::SAVED_BY_TLS) && is_dynamic()
 }
 
-/// Returns whether an XSAVE buffer that pmig cannot enlarge counts as too small on `there`.
+/// Returns whether `XSAVE` can write more on `there`, and so beyond a buffer that pmig cannot enlarge.
+fn saves_more(here: &CpuFacts, there: &CpuFacts) -> bool {
+    // Not `xcr0`, which is also reported as 0 for a CPU that has XSAVE but no AVX.
+    here.features.contains("xsave") && here.saves_more_on(there, u64::MAX)
+}
+
+/// Like [`saves_more`] for generated code, which is only suspected of such a buffer.
 ///
 /// XSAVEC omits unused components, so a CPU that only adds to one with XSAVEC is accepted, unless the process
 /// `has_moved` and may have started without it. So is one that only adds PKRU or AMX, which few programs save.
 fn may_overflow(here: &CpuFacts, there: &CpuFacts, has_moved: bool) -> bool {
     let adds_vectors = there.xcr0 & !here.xcr0 & glibc::SAVED_BY_BINDING != 0;
     let only_adds = here.missing_on(there).is_empty();
-    // Not `xcr0`, which is also reported as 0 for a CPU that has XSAVE but no AVX.
-    here.features.contains("xsave")
-        && (adds_vectors && (has_moved || !here.features.contains("xsavec"))
-            || !only_adds && here.saves_more_on(there, u64::MAX))
+    saves_more(here, there)
+        && (!only_adds || adds_vectors && (has_moved || !here.features.contains("xsavec")))
 }
 
 /// Returns whether a word can be the frame size of a trampoline. That is 0 if the program has started without XSAVE,
@@ -199,7 +203,8 @@ struct Checker<'a> {
     cache: &'a Cache,
     /// The flags that `there` lacks, until an obstacle names them.
     missing: Vec<&'a str>,
-    /// The result of [`may_overflow`], until an obstacle says so.
+    /// The results of [`saves_more`] and [`may_overflow`], until an obstacle says so.
+    saves_more: bool,
     may_overflow: bool,
     found: Vec<Found>,
 }
@@ -228,6 +233,7 @@ impl<'a> Checker<'a> {
             there,
             cache,
             missing: here.missing_on(there),
+            saves_more: saves_more(here, there),
             may_overflow: may_overflow(here, there, has_moved),
             found: Vec::new(),
         }
@@ -292,7 +298,7 @@ impl<'a> Checker<'a> {
 
     /// Returns whether all code has to be searched, and not only the loader's.
     fn searches_all(&self) -> bool {
-        !self.missing.is_empty() || self.may_overflow
+        !self.missing.is_empty() || self.saves_more || self.may_overflow
     }
 
     /// Returns `None` if its code cannot be searched, or a trampoline does not lead to a size word.
@@ -360,14 +366,15 @@ impl<'a> Checker<'a> {
         let mut starts = loader.trampolines.iter().map(|(start, _)| *start);
         let is_loader = starts.any(|start| start == mapping.start.get());
         // Generated code can come to contain XSAVE at any time.
-        let has_own_buffer = code.is_none_or(|code| {
-            code.instructions.iter().any(|all| all.has_other_save)
-                || !is_loader && !code.trampolines.is_empty()
+        let overflows = code.map_or(self.may_overflow, |code| {
+            let has_own_buffer = code.instructions.iter().any(|all| all.has_other_save)
+                || !is_loader && !code.trampolines.is_empty();
+            has_own_buffer && (self.saves_more || self.may_overflow)
         });
-        if self.may_overflow && has_own_buffer {
+        if overflows {
             let text = format!("{name} may have too small an XSAVE buffer");
             self.found.push(Found::new(&CPU_STATE, text));
-            self.may_overflow = false;
+            (self.saves_more, self.may_overflow) = (false, false);
         }
         Ok(())
     }

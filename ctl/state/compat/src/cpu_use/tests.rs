@@ -410,11 +410,11 @@ fn code_is_searched_in_chunks_and_up_to_a_cap() {
     tree.processes[0].process.executable.set(1);
     let (here, there) = (HASWELL.facts(), SKYLAKE.facts());
     let expected = format!("cpu-state: process {pid} has more than 8 GiB of code to search");
-    assert_eq!(verdict(&tree, &here, &there), [expected]);
+    assert_eq!(verdict(&tree, &here, &there), [expected.as_str()]);
     assert!(grow_loader_frames(&tree, &here, &there, &ProcMem(pid)).is_err());
-    // A static program has no TLS descriptors, so none of it is needed.
+    // A static program has no TLS descriptors, so only the search for its own XSAVE needs it.
     let (here, there) = (ICE_LAKE.facts(), SAPPHIRE_RAPIDS.facts());
-    assert_eq!(verdict(&tree, &here, &there), [""; 0]);
+    assert_eq!(verdict(&tree, &here, &there), [expected]);
     grow_loader_frames(&tree, &here, &there, &ProcMem(pid)).expect("not read");
 }
 
@@ -425,7 +425,8 @@ fn a_buffer_that_cannot_be_raised_is_refused() {
     let expected = "cpu-state: /lib/libother.so may have too small an XSAVE buffer";
     assert_eq!(program.verdict(HASWELL, SKYLAKE), [expected]);
     assert_eq!(program.verdict(SKYLAKE, HASWELL), [""; 0]);
-    assert_eq!(program.verdict(ZEN_2, ZEN_3), [""; 0]);
+    assert_eq!(program.verdict(ZEN_2, ZEN_3), [expected]);
+    assert_eq!(program.verdict(ZEN_3, ZEN_4), [expected]);
     assert_eq!(program.verdict(ZEN_3, ICE_LAKE), [expected]);
 
     // Only the loader's trampolines are raised.
