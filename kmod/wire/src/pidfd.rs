@@ -13,6 +13,8 @@ pub const PIDFD_THREAD: u32 = 1;
 pub const PIDFD_AUTOKILL: u32 = 2;
 /// Carries core dump information of its process. A bit of [`Pidfd::flags`].
 pub const PIDFD_CORE_DUMP: u32 = 4;
+/// The kernel has kept no exit status of its reaped task. A bit of [`Pidfd::flags`].
+pub const PIDFD_NO_STATUS: u32 = 8;
 
 wire_enum! {
     /// What a pidfd refers to. Wire values are stable; 0 is invalid.
@@ -31,7 +33,7 @@ wire_struct! {
     pub struct Pidfd, size = 16 {
         /// ID of its [`crate::file::File`].
         pub file: U32,
-        /// [`PIDFD_THREAD`], [`PIDFD_AUTOKILL`], [`PIDFD_CORE_DUMP`].
+        /// [`PIDFD_THREAD`], [`PIDFD_AUTOKILL`], [`PIDFD_CORE_DUMP`], [`PIDFD_NO_STATUS`].
         pub flags: U32,
         /// A [`Target`].
         pub target: U32,

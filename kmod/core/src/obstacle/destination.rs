@@ -373,6 +373,9 @@ obstacles! {
     LANDLOCK_MISSING, Refusal, Destination, "T17", "landlock-missing",
         "Landlock on the destination cannot enforce the domain of the process: {object}",
         "boot the destination with the same kernel, and with landlock first in the parameter lsm=";
+    PIDFD_STATUS_UNKNOWN, Risk, Destination, "F14", "pidfd-status",
+        "{object} of a reaped process would report the exit status 0, since the old kernel has kept none",
+        "try again when the program has closed it, or choose a host with the same kernel series";
     LANDLOCK_MODULE, Refusal, Destination, "T17", "landlock-module",
         "the destination's pmig.ko cannot apply the Landlock domain of a visitor: {object}",
         "stop the agent there, and run rmmod pmig; modprobe pmig";

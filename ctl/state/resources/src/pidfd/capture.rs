@@ -15,6 +15,7 @@ use pmig_wire::pidfd::Pidfd;
 use pmig_wire::pidfd::Target;
 use pmig_wire::pidfd::PIDFD_AUTOKILL;
 use pmig_wire::pidfd::PIDFD_CORE_DUMP;
+use pmig_wire::pidfd::PIDFD_NO_STATUS;
 use pmig_wire::pidfd::PIDFD_THREAD;
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -71,11 +72,8 @@ fn inspect(
         Ok(info) => info,
         // The target is in a PID namespace that is not a descendant of this one.
         Err(error) if error.raw_os_error() == Some(libc::EREMOTE) => PidfdInfo::default(),
-        // Linux 6.12 keeps no status, and takes no pidfd whose status is another.
-        Err(_) if !process::has_pidfd_info(copy.as_fd()) => PidfdInfo {
-            exit_status: Some(0),
-            core_dump: false,
-        },
+        // Linux 6.12 keeps no status.
+        Err(_) if !process::has_pidfd_info(copy.as_fd()) => PidfdInfo::default(),
         Err(error) => return Err(io(format!("inspect pidfd {fd}"))(error)),
     };
     pidfd(&text, info, own).ok_or_else(|| {
@@ -99,7 +97,10 @@ fn pidfd(text: &str, info: PidfdInfo, own: &HashMap<u32, u32>) -> Option<Pidfd> 
     }
     let (target, number) = match (field("Pid:")?.parse::<i32>().ok()?, info.exit_status) {
         (-1, Some(status)) => (Target::Gone, status),
-        (-1, None) => return None,
+        (-1, None) => {
+            flags |= PIDFD_NO_STATUS;
+            (Target::Gone, 0)
+        }
         (number, _) => match own.get(&number.try_into().ok()?) {
             Some(number) => (Target::Task, *number),
             None => (Target::Outside, 0),
@@ -144,7 +145,8 @@ mod tests {
         );
         let dumped = Some((PIDFD_CORE_DUMP, gone, 0x8b));
         assert_eq!(found("02", "-1", Some(0x8b), false), dumped);
-        assert_eq!(found("02", "-1", None, false), None);
+        let unknown = Some((PIDFD_NO_STATUS, gone, 0));
+        assert_eq!(found("02", "-1", None, false), unknown);
         assert_eq!(found("0x", "1", None, false), None);
         assert_eq!(found("02", "", None, false), None);
     }

@@ -11,6 +11,7 @@ use pmig_wire::pidfd::Pidfd;
 use pmig_wire::pidfd::Target;
 use pmig_wire::pidfd::PIDFD_AUTOKILL;
 use pmig_wire::pidfd::PIDFD_CORE_DUMP;
+use pmig_wire::pidfd::PIDFD_NO_STATUS;
 use pmig_wire::pidfd::PIDFD_THREAD;
 use pmig_wire::record::Kind;
 
@@ -28,7 +29,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 fn pidfd(tree: &Tree, one: &Pidfd) -> Result<(), ImageError> {
     let id = one.file.get();
     let wrong = |reason| invalid(Kind::Pidfd, id.into(), reason);
-    if one.flags.get() & !(PIDFD_THREAD | PIDFD_AUTOKILL | PIDFD_CORE_DUMP) != 0 {
+    if one.flags.get() & !(PIDFD_THREAD | PIDFD_AUTOKILL | PIDFD_CORE_DUMP | PIDFD_NO_STATUS) != 0 {
         return wrong("unknown flags");
     }
     let number = one.number.get();
