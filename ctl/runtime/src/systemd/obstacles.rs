@@ -169,7 +169,7 @@ fn immovable_state(service: &ServiceImage, unit: &Properties) -> io::Result<Vec<
         format!("its credential {id}, which is encrypted, or differs from its file in /etc/credstore or LoadCredential=")
     }));
     let stranded = runtime_directory::stranded_file(&service.name)?;
-    all.extend(stranded.map(|path| format!("{} in its RuntimeDirectory=", path.display())));
+    all.extend(stranded.map(|path| format!("{} in its runtime directory", path.display())));
     let ours = [INERT, STANDBY].concat();
     let overriding = service
         .unit

@@ -4,6 +4,8 @@
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use crate::systemd::manager::Properties;
+use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
@@ -30,7 +32,8 @@ pub(super) fn settings(name: &str) -> io::Result<&'static str> {
     Ok("")
 }
 
-/// Returns a file in the `RuntimeDirectory=` of a user's service. Only its sockets and its PID file would be restored.
+/// Returns a file in the `RuntimeDirectory=` of a user's service, or in the directory of its name beside that. Only its sockets
+/// and its PID file would be restored.
 pub(super) fn stranded_file(name: &str) -> io::Result<Option<PathBuf>> {
     let manager = Manager::of(name);
     if manager == Manager::System {
@@ -38,13 +41,18 @@ pub(super) fn stranded_file(name: &str) -> io::Result<Option<PathBuf>> {
     }
     let unit = properties(Some(name), "RuntimeDirectory,PIDFile")?;
     let _user = manager.assume()?;
-    for directory in word(&unit, PROPERTY).split_whitespace() {
-        let directory = manager.runtime_root().join(directory);
+    first_stranded(name, &unit, &manager.runtime_root())
+}
+
+fn first_stranded(name: &str, unit: &Properties, root: &Path) -> io::Result<Option<PathBuf>> {
+    let named = unit_name::split(name).1.trim_end_matches(".service");
+    for directory in word(unit, PROPERTY).split_whitespace().chain([named]) {
+        let directory = root.join(directory);
         let entries = fs::read_dir(view::on_host(&directory)).unless_gone()?;
         for entry in entries.into_iter().flatten() {
             let entry = entry?;
             let path = directory.join(entry.file_name());
-            if !entry.file_type()?.is_socket() && path != Path::new(word(&unit, "PIDFile")) {
+            if !entry.file_type()?.is_socket() && path != Path::new(word(unit, "PIDFile")) {
                 return Ok(Some(path));
             }
         }
@@ -63,6 +71,18 @@ fn contains_any(own: &str, others: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_in_the_directory_of_the_services_name_is_stranded() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let file = root.path().join("sync/state");
+        fs::create_dir(root.path().join("sync"))?;
+        fs::write(&file, "closed")?;
+        let stranded = |name| first_stranded(name, &Properties::default(), root.path());
+        assert_eq!(stranded("user@1000/sync.service")?, Some(file));
+        assert_eq!(stranded("user@1000/other.service")?, None);
+        Ok(())
+    }
 
     #[test]
     fn a_directory_is_shared_with_the_services_in_or_below_it() {
