@@ -57,7 +57,7 @@ pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
 /// The `comm` of a homefs client.
 pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
 /// The `comm` of a [guard](crate::guard), and of its parent.
-pub const GUARD: &std::ffi::CStr = c"pmig-guard";
+pub const GUARD: &std::ffi::CStr = c"pmig-protect";
 /// The `comm` of the leader of a logind session.
 pub const SESSION: &std::ffi::CStr = c"pmig-session";
 /// What a homefs client serves.
