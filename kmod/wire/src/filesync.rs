@@ -154,8 +154,8 @@ wire_struct! {
 payload!(CopiedNode, CopiedNode, tail = true);
 
 wire_struct! {
-    /// An open SQLite database. The tail is a `u32` PID and the `u64` address at which that process has stored the file's device and
-    /// inode number. Without a tail, the database stays writable only if it keeps its number.
+    /// An open SQLite or TDB database. The tail is a `u32` PID and the `u64` address at which that process has stored the file's
+    /// device and inode number. Without a tail, the database stays writable only if it keeps its number.
     pub struct Database, size = 4 {
         /// ID of the [`crate::file::File`].
         pub file: U32,

@@ -1,20 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps the open SQLite databases working that get another device or inode number.
+//! Keeps the open SQLite and TDB databases working that get another device or inode number.
 //!
 //! SQLite remembers the device and inode number that it saw at `open`. If the path has another number, it opens no rollback
 //! journal, and fails with `SQLITE_READONLY_DBMOVED` (`databaseIsUnmoved()`, pager.c). With any journal, a later connection of
 //! the same process would not see the locks of the earlier ones (`findInodeInfo()`, os_unix.c). A copy has another pair, and so
-//! has the same file on another NFS client or in a visitor's view. So the source [finds](super::sqlite_memory) that pair in
+//! has the same file on another NFS client or in a visitor's view. So the source [finds](super::database_memory) that pair in
 //! memory, and the destination overwrites it.
+//!
+//! TDB, Samba's database, opens no file that has the pair of an open one (`tdb_already_open()`, lib/tdb/common/open.c). Like hosts
+//! hand out like numbers, so a stale pair is often that of another database, and then every login fails.
 
+use crate::database_memory::FileId;
+use crate::database_memory::Library;
+use crate::database_memory::Memory;
+use crate::database_memory::Wanted;
 use crate::held;
 use crate::held::HeldFile;
 use crate::identity;
 use crate::manifest::is_elsewhere;
 use crate::plan::Plan;
-use crate::sqlite_memory::FileId;
-use crate::sqlite_memory::Memory;
-use crate::sqlite_memory::Wanted;
 use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
@@ -51,6 +55,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
+const TDB_MAGIC: &[u8] = b"TDB file\n\0";
 /// The smallest page size.
 const PAGE: usize = 512;
 /// So many random bytes have 221 different values on average.
@@ -71,8 +76,8 @@ static SEARCHED_IN_VAIN: Mutex<BTreeSet<(u32, FileId)>> = Mutex::new(BTreeSet::n
 /// What the header of a file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
-    Database,
-    /// A database has no header until its first commit, and an encrypted one consists of random pages.
+    Database(Library),
+    /// An SQLite database has no header until its first commit, and an encrypted one consists of random pages.
     Undecided,
     Other,
 }
@@ -96,7 +101,8 @@ fn format_of(file: &OpenFile, (tid, fd): (u32, u32), mode: CaptureMode) -> std::
             && HashSet::<_>::from_iter(&page).len() >= RANDOM_VALUES
     };
     let format = match () {
-        () if page.starts_with(MAGIC) => Format::Database,
+        () if page.starts_with(MAGIC) => Format::Database(Library::Sqlite),
+        () if page.starts_with(TDB_MAGIC) => Format::Database(Library::Tdb),
         () if page.is_empty() || is_random() => Format::Undecided,
         () => Format::Other,
     };
@@ -122,7 +128,7 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// Returns whether it is refused without its pair.
     fn is_at_risk(&self) -> bool {
-        self.format == Format::Database && self.of.has(open::WRITE)
+        matches!(self.format, Format::Database(_)) && self.of.has(open::WRITE)
     }
 
     /// Returns whether it is worth a longer pause. An empty file of another name is mostly a lock file.
@@ -173,7 +179,7 @@ fn contains_magic(mut file: impl Read) -> std::io::Result<bool> {
 
 fn is_named_like_database(of: &OpenFile) -> bool {
     let extension = path_of(&of.path).extension().unwrap_or_default();
-    ["db", "db3", "sqlite", "sqlite3"]
+    ["db", "db3", "sqlite", "sqlite3", "tdb"]
         .iter()
         .any(|known| extension == *known)
 }
@@ -216,7 +222,9 @@ fn candidates(
             let Some(format) = format else { continue };
             formats.insert(id, format);
             let format = match format {
-                Format::Undecided if in_wal_mode.contains(of.path.as_slice()) => Format::Database,
+                Format::Undecided if in_wal_mode.contains(of.path.as_slice()) => {
+                    Format::Database(Library::Sqlite)
+                }
                 // An empty one is mostly a lock file. Random pages are rare, and the search decides about them.
                 Format::Undecided if of.file.size.get() == 0 && !is_likely() => continue,
                 Format::Other => continue,
@@ -241,6 +249,10 @@ pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> 
         let image = &tree.processes[index];
         let fds = files.iter().flat_map(|(id, file)| {
             let wanted = Wanted {
+                library: match file.format {
+                    Format::Database(library) => library,
+                    _ => Library::Sqlite,
+                },
                 id: *id,
                 path: &file.of.path,
             };
@@ -261,7 +273,7 @@ pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> 
             Ok(found)
         };
         let found = held::unless_closed(search(), mode);
-        let Some(found) = found.map_err(io("search memory for SQLite's open files"))? else {
+        let Some(found) = found.map_err(io("search memory for open databases"))? else {
             continue;
         };
         stored.extend(found.iter().map(|(address, id)| StoredId {
@@ -330,7 +342,7 @@ pub fn restore<'a>(
         let table = vessel(holder.place)?.through(holder.tid)?;
         let status = process::pidfd_getfd(table.pidfd(), holder.fd())
             .and_then(|copy| file::status_of_cached(copy.as_fd()))
-            .map_err(VesselError::agent("inspect an SQLite database"))?;
+            .map_err(VesselError::agent("inspect a database"))?;
         let index = tree.place_of(stored.pid).ok_or_else(invalid)?;
         // Any other address might be the stub's, which still has root's privileges.
         let image = tree.processes.get(index);

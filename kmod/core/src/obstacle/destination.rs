@@ -203,7 +203,7 @@ obstacles! {
         "the SQLite database {object} has another device number: a second connection of the job could corrupt it",
         "restore the job where it was saved, unless it never opens the database twice at a time";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
-        "{object} is an SQLite database whose inode number pmig cannot find in the memory of the program",
+        "{object} is an SQLite or TDB database whose inode number pmig cannot find in the memory of the program",
         "migrate the program while the database is closed";
     FILE_CHANGED, Refusal, Destination, "O5", "file-changed",
         "{object} cannot safely be put back to the checkpoint",

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tests with the SQLite of Python.
+//! Tests with Python, its SQLite, and libtdb.
 
 use super::*;
 use pmig_wire::file::FileKind;
@@ -64,10 +64,10 @@ impl Python {
             let words: Vec<_> = line.splitn(3, ['-', ' ']).collect();
             let [start, end] =
                 [0, 1].map(|index| u64::from_str_radix(words[index], 16).expect("hex"));
-            let flags = if words[2].starts_with("rw-p") {
-                vma::WRITE
-            } else {
-                0
+            let flags = match &words[2][..4] {
+                "rw-p" => vma::WRITE,
+                "r-xp" => vma::EXEC,
+                _ => 0,
             };
             pmig_fixtures::add_vma(&mut tree.processes[0], start, (end - start) / 4096, flags);
         }
@@ -129,6 +129,33 @@ fn a_pair_that_an_earlier_migration_has_left_stale_is_found() -> io::Result<()> 
         (tree.stored_ids[0].address, tree.databases.len()),
         (address, 0)
     );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_tdb_opens_that_has_the_former_inode_number_of_an_open_one() -> io::Result<()> {
+    const TDB_NOMMAP: u32 = 8;
+    for flags in [0, TDB_NOMMAP] {
+        let mut python = Python::start(&format!(
+            "import ctypes; tdb = ctypes.CDLL('libtdb.so.1'); tdb.tdb_open.restype = ctypes.c_void_p; \
+             opens = lambda name: tdb.tdb_open(name, 0, {flags}, os.O_RDWR | os.O_CREAT, 0o600); \
+             assert opens(b'test.db'); os.link('test.db', 'mutex.tdb')"
+        ))?;
+        let tree = python.survey()?;
+        let ([stored], []) = (&tree.stored_ids[..], &tree.databases[..]) else {
+            panic!("{:?}, {:?}", &tree.stored_ids[..], tree.databases);
+        };
+        let id = python.replace_database()?;
+        assert_eq!(python.survey()?.stored_ids, tree.stored_ids, "stale");
+        assert_eq!(python.run("assert not opens(b'mutex.tdb')")?, "ok");
+        let memory = File::options()
+            .write(true)
+            .open(procfs::path::mem(stored.pid))?;
+        memory.write_all_at(zerocopy::IntoBytes::as_bytes(&id), stored.address)?;
+        let others = "assert opens(b'mutex.tdb') and not opens(b'test.db')";
+        assert_eq!(python.run(others)?, "ok");
+    }
     Ok(())
 }
 

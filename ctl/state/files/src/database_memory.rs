@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the `struct unixFileId` of an open SQLite database in the memory of a process (os_unix.c).
+//! Finds the device and inode number of an open database in the memory of a process.
 //!
-//! A pair of numbers proves nothing, so the search is for the `struct unixFile` that leads to it:
+//! A pair of numbers proves nothing, so the search is for the library's handle. SQLite's is a `struct unixFile` (os_unix.c):
 //!
 //! ```text
 //! unixFile { pMethod, pVfs, pInode, int h, … }    h is a file descriptor of the database
@@ -9,7 +9,13 @@
 //! unixInodeInfo { fileId { dev, ino }, … }        those of the database
 //! ```
 //!
-//! An earlier migration may have left the pair stale. Then `unixFile.zPath` must end with the name of the database.
+//! That of TDB has the pair itself (lib/tdb/common/tdb_private.h):
+//!
+//! ```text
+//! tdb_context { name, map_ptr, int fd, …, device at offset 128, inode, log_fn, … }    log_fn points to code
+//! ```
+//!
+//! An earlier migration may have left the pair stale. Then the handle's path must end with the name of the database.
 
 use pmig_compat::arch;
 use pmig_host::paths::path_of;
@@ -34,16 +40,34 @@ use zerocopy::IntoBytes;
 /// `st_dev` and `st_ino`.
 pub(super) type FileId = [u64; 2];
 
+/// A library that remembers the pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Library {
+    Sqlite,
+    Tdb,
+}
+
+impl Library {
+    /// Returns how many pointers precede the file descriptor in its handle.
+    fn pointers(self) -> usize {
+        match self {
+            Self::Sqlite => 3,
+            Self::Tdb => 2,
+        }
+    }
+}
+
 /// A file that a file descriptor refers to.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'a> {
+    pub(super) library: Library,
     pub(super) id: FileId,
     pub(super) path: &'a [u8],
 }
 
 const WORD: usize = size_of::<u64>();
-/// The pointers that precede `unixFile.h`.
-const POINTERS: usize = 3;
+/// The offset of `tdb_context.device`.
+const TDB_ID: u64 = 128;
 /// The offset of `unixFile.zPath`.
 const FILE_PATH: u64 = 56;
 /// `MAX_PATHNAME`, and a NUL.
@@ -58,7 +82,7 @@ const CHUNK: usize = 1 << 20;
 const FRAMES: u64 = 2048;
 const MAX_HINTS: usize = 1 << 16;
 
-/// Where a `unixFile` was last found, by host PID and file descriptor. With the survey's, a freeze need not search.
+/// Where a handle was last found, by host PID and file descriptor. With the survey's, a freeze need not search.
 static HINTS: Mutex<BTreeMap<(u32, u32), u64>> = Mutex::new(BTreeMap::new());
 
 /// The memory of a running or frozen process. Its methods return pairs by their addresses.
@@ -101,28 +125,38 @@ impl<'a> Memory<'a> {
         Ok((count == size_of::<T>()).then_some(value))
     }
 
-    /// Returns the address and the value of the pair, if there is a `unixFile` of `file` at `address` that has `fd`.
+    /// Returns the address and the value of the pair, if there is a handle of `file` at `address` that has `fd`.
     fn prove(&self, address: u64, fd: u32, file: Wanted<'_>) -> io::Result<Option<(u64, FileId)>> {
-        let Some([_, vfs, inode, h]) = self.read::<[u64; POINTERS + 1]>(address)? else {
-            return Ok(None);
-        };
-        if h as u32 != fd || !Self::may_hold_id(self.image, inode) {
+        let field = |offset: u64| address.wrapping_add(offset);
+        if self.read(field((file.library.pointers() * WORD) as u64))? != Some(fd) {
             return Ok(None);
         }
-        let Some(name) = self.read::<u64>(vfs.wrapping_add(VFS_NAME))? else {
+        let follow = |address| Ok::<_, io::Error>(self.read::<u64>(address)?.unwrap_or(0));
+        let (stored, path, is_handle) = match file.library {
+            Library::Sqlite => {
+                let vfs = follow(field(WORD as u64))?;
+                let name = self.read(follow(vfs.wrapping_add(VFS_NAME))?)?;
+                let inode = follow(field(2 * WORD as u64))?;
+                (inode, field(FILE_PATH), name == Some(*b"unix"))
+            }
+            Library::Tdb => {
+                let log_fn = follow(field(TDB_ID + size_of::<FileId>() as u64))?;
+                let code = self.image.mapping_at(log_fn);
+                let is_code = code.is_some_and(|code| code.flags.get() & vma::EXEC != 0);
+                (field(TDB_ID), address, is_code)
+            }
+        };
+        if !is_handle || !Self::may_hold_id(self.image, stored) {
+            return Ok(None);
+        }
+        let Some(id) = self.read(stored)? else {
             return Ok(None);
         };
-        let (Some(b"unix"), Some(id)) = (self.read(name)?.as_ref(), self.read(inode)?) else {
-            return Ok(None);
-        };
-        Ok((id == file.id || self.has_name(address, file.path)?).then_some((inode, id)))
+        Ok((id == file.id || self.has_name(follow(path)?, file.path)?).then_some((stored, id)))
     }
 
-    /// Returns whether the `unixFile` at `address` was opened by the last component of `path`.
-    fn has_name(&self, address: u64, path: &[u8]) -> io::Result<bool> {
-        let Some(pointer) = self.read::<u64>(address.wrapping_add(FILE_PATH))? else {
-            return Ok(false);
-        };
+    /// Returns whether the path at `pointer` has the last component of `path`.
+    fn has_name(&self, pointer: u64, path: &[u8]) -> io::Result<bool> {
         let mut bytes = [0; MAX_PATH];
         let count = self.fill(pointer, &mut bytes)?;
         Ok(
@@ -132,7 +166,7 @@ impl<'a> Memory<'a> {
         )
     }
 
-    /// Returns the pairs of the files `fds` whose `unixFile` is where an earlier search has found it.
+    /// Returns the pairs of the files `fds` whose handle is where an earlier search has found it.
     pub(super) fn known_ids(
         &self,
         fds: &BTreeMap<u32, Wanted<'_>>,
@@ -164,26 +198,29 @@ impl<'a> Memory<'a> {
             let words = &buffer[..words];
             for (index, word) in words.iter().enumerate() {
                 let fd = *word as u32;
-                // At the start of a chunk only `prove` sees the pointers.
-                let is_pointer =
-                    |word: &u64| *word >= LOWEST_POINTER && word.is_multiple_of(WORD as u64);
-                if fd > highest
-                    || fd == 0
-                    || !words[index.saturating_sub(POINTERS)..index]
-                        .iter()
-                        .all(is_pointer)
-                {
+                if fd > highest || fd == 0 {
                     continue;
                 }
                 let Some(file) = missing.get(&fd).copied() else {
                     continue;
                 };
+                let pointers = file.library.pointers();
+                // At the start of a chunk only `prove` sees the pointers.
+                let before = &words[index.saturating_sub(pointers)..index];
+                let is_pointer =
+                    |word: &u64| *word >= LOWEST_POINTER && word.is_multiple_of(WORD as u64);
+                // `map_ptr` is null with `TDB_NOMMAP`.
+                let is_unmapped = file.library == Library::Tdb && before.last() == Some(&0);
+                if !before.iter().rev().skip(is_unmapped.into()).all(is_pointer) {
+                    continue;
+                }
                 let address =
-                    (range.start + (index * WORD) as u64).wrapping_sub((POINTERS * WORD) as u64);
+                    (range.start + (index * WORD) as u64).wrapping_sub((pointers * WORD) as u64);
                 if let Some((stored, id)) = self.prove(address, fd, file)? {
                     found.insert(stored, file.id);
                     // All connections of a process share the pair, unless it is stale.
-                    missing.retain(|other_fd, other| *other_fd != fd && other.id != id);
+                    let shares = |other: &Wanted<'_>| other.id == id && id == file.id;
+                    missing.retain(|other_fd, other| *other_fd != fd && !shares(other));
                     self.remember(fd, address);
                 }
             }
