@@ -215,7 +215,8 @@ def podman_pod():
     run(1, "podman pod rm lone")
     look = "podman pod inspect --format '{{.State}} {{.Labels}} {{.MemoryLimit}} {{.InfraConfig.PortBindings}}' lone; "
     look += "podman inspect --format '{{.Id}} {{.NetworkSettings.IPAddress}} {{.NetworkSettings.MacAddress}}' box; "
-    look += "podman exec box cat /dev/shm/file /proc/sys/kernel/hostname; podman exec box cat /etc/hosts | grep far"
+    look += "podman exec box cat /dev/shm/file /proc/sys/kernel/hostname; podman exec box cat /etc/hosts"
+    run(0, "podman exec box bash -c 'echo 10.1.2.4 added >>/etc/hosts'")
     before = run(0, look)
     for source in (0, 1):
         move(source)

@@ -71,8 +71,10 @@ def moves():
     start(0, "--restart always --memory 200m --volume data:/data --publish 8080:80", before)
     until(1, "redis-cli -h node1 -p 8080 set key value | grep -q OK")
     inside(0, "echo new >/etc/changed; rm /etc/removed; rm -r /tmp; mkdir /tmp; echo b >/dev/shm/file; chown 7:8 /etc/changed")
+    inside(0, "echo 10.1.2.3 far >>/etc/hosts; echo nameserver 198.51.100.53 >/etc/resolv.conf")
     settings = "{{.Id}} {{.State.Status}} {{.HostConfig.RestartPolicy.Name}} {{.HostConfig.Memory}}"
     files = "cat /etc/changed /dev/shm/file /etc/hostname /proc/1/uid_map /sys/fs/cgroup/memory.max; ls /etc /dev; "
+    files += "grep far /etc/hosts; cat /etc/resolv.conf; "
     files += "stat -c '%n %u %g %a' /etc/changed /tmp /data /data/private{,/log} /run/redis"
     status = f"grep -E '^(Uid|Gid|Cap|Seccomp)' /proc/$({PODMAN} inspect --format '{{{{.State.Pid}}}}' box)/status"
     is_his = f"[ /proc/$({PODMAN} inspect --format '{{{{.State.Pid}}}}' box)/ns/user -ef /proc/$(pgrep -x catatonit)/ns/user ]"

@@ -316,15 +316,14 @@ def self_removing_container_is_kept(engine):
     files = start_with_files(engine, "--rm")
     root = root_of(engine, 0)
     before = look(0, f"{root}/data")
+    edits = {"hosts": "10.1.2.3 far", "hostname": "edited"}
     # podman generates no resolv.conf without a network.
     if engine == "docker":
-        Path(root, "etc/resolv.conf").write_text("nameserver 198.51.100.53")
-        assert "hosts-edited" in codes(migrate(engine, "--dry-run"))
-        Path(root, "etc/resolv.conf").write_text("")
-    Path(root, "etc/hosts").write_text("10.1.2.3 far")
-    assert "hosts-edited" in codes(migrate(engine, "--dry-run"))
-    moves(engine, "--accept hosts-edited")
-    assert Path(kept()["writable layer"]["path"], "pmig-etc-hosts").read_text() == "10.1.2.3 far"
+        edits["resolv.conf"] = "nameserver 198.51.100.53"
+    for name, text in edits.items():
+        Path(root, "etc", name).write_text(text)
+    moves(engine)
+    assert {name: run(1, f"cat {root_of(engine, 1)}/etc/{name}") for name in edits} == edits
     assert_same(before, look(1, root_of(engine, 1) + "/data"))
     has_nothing(engine, 0)
     assert kept_files() == files

@@ -56,3 +56,24 @@ wire_struct! {
     }
 }
 payload!(ContainerOutput, ContainerOutput, tail = true);
+
+/// Values of [`EtcFile::which`].
+pub mod etc_file {
+    /// `/etc/hostname`
+    pub const HOSTNAME: u32 = 1;
+    /// `/etc/hosts`
+    pub const HOSTS: u32 = 2;
+    /// `/etc/resolv.conf`
+    pub const RESOLVER: u32 = 3;
+    /// The values that the engine may have taken from the source's own resolver, separated by spaces.
+    pub const HOST_RESOLVER: u32 = 4;
+}
+
+wire_struct! {
+    /// A file that the container's engine has generated. The tail is the next part of its contents.
+    pub struct EtcFile, size = 4 {
+        /// One of [`etc_file`].
+        pub which: U32,
+    }
+}
+payload!(EtcFile, EtcFile, tail = true);

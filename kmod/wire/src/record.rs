@@ -324,6 +324,8 @@ wire_enum! {
         Console = 237,
         /// [`crate::container::ContainerOutput`]
         ContainerOutput = 238,
+        /// [`crate::container::EtcFile`]
+        EtcFile = 239,
         /// [`crate::mount::NodeXattr`]
         NodeXattr = 248,
         /// [`crate::mount::BindDigest`]

@@ -16,6 +16,7 @@ use pmig_wire::cgroup::OwnGroup;
 use pmig_wire::container::Console;
 use pmig_wire::container::Container;
 use pmig_wire::container::ContainerOutput;
+use pmig_wire::container::EtcFile;
 use pmig_wire::cred::Account;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
@@ -474,6 +475,7 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
             "container-output",
             record(&ContainerOutput { stream: 2.into() }, b"line\n"),
         ),
+        ("etc-file", record(&EtcFile { which: 1.into() }, b"box\n")),
         (
             "node-xattr",
             record(

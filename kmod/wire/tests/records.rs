@@ -14,6 +14,7 @@ use pmig_wire::cgroup::OwnGroup;
 use pmig_wire::container::Console;
 use pmig_wire::container::Container;
 use pmig_wire::container::ContainerOutput;
+use pmig_wire::container::EtcFile;
 use pmig_wire::cred::Account;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
@@ -232,6 +233,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::VdsoCall => record.parse::<VdsoCall>().map(drop),
         Kind::Console => record.parse::<Console>().map(drop),
         Kind::ContainerOutput => record.parse::<ContainerOutput>().map(drop),
+        Kind::EtcFile => record.parse::<EtcFile>().map(drop),
         Kind::NodeXattr => record.parse::<NodeXattr>().map(drop),
         Kind::BindDigest => record.parse::<BindDigest>().map(drop),
         Kind::Installed => record.parse::<Installed>().map(drop),
@@ -397,6 +399,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::VdsoCall => of::<VdsoCall>(),
         Kind::Console => of::<Console>(),
         Kind::ContainerOutput => of::<ContainerOutput>(),
+        Kind::EtcFile => of::<EtcFile>(),
         Kind::NodeXattr => of::<NodeXattr>(),
         Kind::BindDigest => of::<BindDigest>(),
         Kind::Installed => of::<Installed>(),

@@ -7,7 +7,6 @@ use crate::host::common::members;
 use crate::plan::CheckpointData;
 use crate::plan::MemberPlan;
 use crate::plan::Plan;
-use pmig_core::obstacle::data::HOSTS_EDITED;
 use pmig_discovery::Discovery;
 use pmig_host::addresses;
 use pmig_host::stored_process::Process;
@@ -15,7 +14,6 @@ use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_runtime::adapters::RUNTIMES;
-use pmig_runtime::lifecycle;
 use pmig_runtime::lifecycle::kept::KeptContainer;
 use pmig_runtime::lifecycle::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
@@ -106,11 +104,6 @@ fn add_units(
         (Some(container), _)
             if container.image.odd.is_none() && container.image.engine.user().is_none() =>
         {
-            let notes = lifecycle::data::candidates(container, pids[0], false)?
-                .into_iter()
-                .flat_map(|(_, notes)| notes);
-            // The engine writes those files anew at each start.
-            found.extend(notes.filter(|note| note.obstacle == &HOSTS_EDITED));
             found.extend(ContainerUnit::of(container, true, &mut Vec::new())?.assign(workload));
         }
         (None, [service])

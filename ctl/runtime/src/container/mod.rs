@@ -12,7 +12,6 @@ pub mod baseline;
 pub(crate) mod clients;
 pub(crate) mod directories;
 pub(crate) mod engine;
-pub(crate) mod etc_files;
 pub mod failures;
 pub(crate) mod fence;
 pub mod foreground;

@@ -7,7 +7,6 @@ use crate::container::directories::DataDirectory;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
-use crate::container::etc_files;
 use crate::container::fence;
 use crate::container::foreground::Foreground;
 use crate::container::http;
@@ -289,9 +288,6 @@ impl Engine for Docker {
             }
         }
         let upper = container.as_ref().map(layer::upper).transpose()?;
-        if let (Some(container), Some(upper)) = (&container, &upper) {
-            etc_files::keep(container, upper);
-        }
         let mut data = Data::layered(id, container.as_ref(), upper, &volumes);
         if let Some(container) = &container {
             let links = log::link(container, &create::data_root()?)?;

@@ -3,7 +3,6 @@
 
 use crate::compose;
 use crate::container::directories::ROOT_ROLE;
-use crate::container::etc_files;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -26,7 +25,6 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::metadata;
-use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::setns;
@@ -158,18 +156,8 @@ pub fn candidates(
     {
         return Ok(None);
     }
-    let edits = |inspected: &Value| {
-        let infra = etc_files::infra_of(inspected).map(|id| image.engine.foreground()?.inspect(id));
-        let infra = infra.transpose()?;
-        let owner = infra.as_ref().unwrap_or(inspected);
-        etc_files::edits(inspected, owner, procfs::path::root(init).as_ref())
-    };
     if !has_replicas(image) {
-        let risks = match image.engine {
-            EngineKind::Rootless(_) => edits(&image.engine.foreground()?.inspect(&image.id)?)?,
-            _ => Vec::new(),
-        };
-        return Ok((is_migration || !risks.is_empty()).then_some((binds, risks)));
+        return Ok(is_migration.then_some((binds, Vec::new())));
     }
     setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
@@ -182,7 +170,6 @@ pub fn candidates(
             items.extend(files);
             notes.extend(staying);
         }
-        notes.extend(edits(&inspected)?);
         Ok(Some((items, notes)))
     })
 }

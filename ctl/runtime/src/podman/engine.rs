@@ -8,7 +8,6 @@ use crate::container::directories::LOG_LINKS;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
-use crate::container::etc_files;
 use crate::container::failures;
 use crate::container::fence;
 use crate::container::foreground::Foreground;
@@ -28,7 +27,6 @@ use crate::podman::networks::PodmanNetworks;
 use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
-use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
 use std::fs;
@@ -248,24 +246,6 @@ impl Engine for Podman {
             &self.private_volumes(id, &names)?,
         );
         if let Some(container) = inspected.first() {
-            let layer = text(container, "/GraphDriver/Data/UpperDir");
-            if self.user.is_none() {
-                etc_files::keep(container, Path::new(layer));
-            } else {
-                // A user's podman may name any path, and a subordinate ID may own the layer.
-                let copied = self.command(&[]).and_then(|mut podman| {
-                    podman
-                        .arg("unshare")
-                        .args(etc_files::keep_command(container, layer));
-                    command::run_within(&mut podman, "podman unshare", command::TIMEOUT)
-                });
-                if let Err(error) = copied {
-                    failures::report(&format!(
-                        "cannot set aside the files in /etc of the container {}: {error}",
-                        data.name
-                    ));
-                }
-            }
             match account::act(self.user, || link_log(container)) {
                 // With `--userns`, a subordinate ID owns the directory. An error would keep the container frozen.
                 Err(error) if self.user.is_some() => failures::report(&format!(

@@ -240,6 +240,8 @@ pub struct Tree {
     pub container: Option<ContainerImage>,
     /// Its consoles and its latest output.
     pub streams: Streams,
+    /// The files that its engine has generated, by [`pmig_wire::container::etc_file`].
+    pub etc_files: BTreeMap<u32, Vec<u8>>,
     /// The service or container with its data, if the destination replicates that.
     pub workload: Option<Workload>,
     /// The names of the UIDs and GIDs in use.

@@ -286,6 +286,7 @@ const _: fn(&Tree) = |tree| {
         shares: _,
         namespace_causes: _,
         streams: _,
+        etc_files: _,
         accounts: _,
         cpu_origin: _,
         file_rules: _,

@@ -6,7 +6,6 @@
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
-use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_image::capture_mode::CaptureMode;
 use pmig_image::file::OpenFile;
@@ -89,7 +88,7 @@ fn lost_paths(tree: &Tree) -> BTreeMap<&[u8], &'static str> {
     for file in tree.files.iter().filter(|file| !file.has(open::UNLINKED)) {
         let path = file.path.as_slice();
         let cause = match file.kind() {
-            FileKind::Regular if is_generated(tree, path) => "it is open, and the engine writes it anew",
+            FileKind::Regular if tree.is_generated(path) => "it is open, and the engine writes it anew",
             FileKind::Regular if !saved.contains(&file.id()) && is_lost(path) => {
                 "it is not saved: immutable, append-only, encrypted, leased or on a network file system"
             }
@@ -99,22 +98,4 @@ fn lost_paths(tree: &Tree) -> BTreeMap<&[u8], &'static str> {
         lost.insert(path, cause);
     }
     lost
-}
-
-/// Returns whether `path` is mounted from the engine's directory of a container, as `/etc/hosts` is.
-fn is_generated(tree: &Tree, path: &[u8]) -> bool {
-    let around = tree
-        .mounts
-        .iter()
-        .filter(|mount| tree.container.is_some() && is_below(path, &mount.path));
-    around
-        .max_by_key(|mount| mount.path.len())
-        .is_some_and(|mount| {
-            let names: Vec<_> = mount.from.split(|byte| *byte == b'/').collect();
-            // In a pod, the ID is that of the infra container.
-            let is_id = |name: &[u8]| name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit);
-            names
-                .windows(2)
-                .any(|pair| pair[0].ends_with(b"containers") && is_id(pair[1]))
-        })
 }

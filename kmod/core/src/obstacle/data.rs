@@ -19,7 +19,4 @@ obstacles! {
     DATA_DIVERGES, Risk, Source, "F2", "data-diverges",
         "the service would go on changing {object}, which the checkpoint leaves out",
         "add --with-data, or --stop";
-    HOSTS_EDITED, Risk, Source, "O19", "hosts-edited",
-        "the container would lose {object}, which its engine does not generate",
-        "create it with --add-host, --dns, --dns-search or --dns-option instead";
 }

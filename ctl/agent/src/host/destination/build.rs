@@ -20,6 +20,7 @@ use pmig_proto::Role;
 use pmig_relay::mailbox::Order;
 use pmig_resources::cgroup;
 use pmig_resources::codec::tree::TreeCodec;
+use pmig_resources::container::etc_files;
 use pmig_resources::container::renumber;
 use pmig_resources::host_check;
 use pmig_resources::mounts::nodes;
@@ -47,9 +48,10 @@ impl HostDestination {
 
         self.yielded
             .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
+        let mut pairs = Vec::new();
         if let Some(created) = &self.arrival.container {
             // Its peers in the group may have new addresses too.
-            let mut pairs = created.addresses().to_vec();
+            pairs.extend(created.addresses());
             pairs.extend(self.participant.iter().flat_map(|own| own.renumbered()));
             renumber::apply(&mut tree, &pairs);
             renumber::rename_bridges(&mut tree, &created.bridges());
@@ -64,6 +66,8 @@ impl HostDestination {
         self.follow_changes(&tree)?;
         if let Some(created) = &self.arrival.container {
             place_layer(created).map_err(pmig_proto::system_error("the writable layer"))?;
+            etc_files::restore(&tree, &pairs)
+                .map_err(pmig_proto::system_error("the files in /etc"))?;
         }
         if let Some(fetcher) = &mut self.private_copies {
             fetcher

@@ -8,7 +8,6 @@ use crate::plan::Plan;
 use crate::survey::Survey;
 use bytesize::ByteSize;
 use pmig_core::obstacle::data::DATA_DIVERGES;
-use pmig_core::obstacle::data::HOSTS_EDITED;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_core::obstacle::source::DATA_UNSAVED;
@@ -52,9 +51,7 @@ impl HostMachine {
         let is_live = matches!(plan.goal, Goal::Checkpoint { stops: false, .. });
         let notes = match discovery {
             Ok(None) => Vec::new(),
-            Ok(Some(Discovery {
-                workload, found, ..
-            })) => {
+            Ok(Some(Discovery { workload, .. })) => {
                 // A restore compares a container's bind mounts, but not the closed files of a service.
                 let diverges = is_live && !workload.name.starts_with("container:");
                 let kind = if diverges {
@@ -69,8 +66,7 @@ impl HostMachine {
                     }
                     note
                 };
-                let unsaved = unsaved(&workload, &survey)?.into_iter().map(note);
-                unsaved.chain(of_kind(&found, &HOSTS_EDITED)).collect()
+                unsaved(&workload, &survey)?.into_iter().map(note).collect()
             }
             // It may have data.
             Err(failure) => {
@@ -114,9 +110,7 @@ impl HostMachine {
             hint: DECIDE.to_owned(),
             ..risk
         });
-        survey
-            .obstacles
-            .extend(unsearched.chain(of_kind(&discovery.found, &HOSTS_EDITED)));
+        survey.obstacles.extend(unsearched);
         let binds = unclaimed_binds(Some(workload), &survey)?;
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {

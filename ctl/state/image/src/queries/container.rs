@@ -3,6 +3,7 @@
 
 use crate::tree::Tree;
 use crate::user::User;
+use pmig_host::paths::is_below;
 use pmig_runtime::container::image::ContainerImage;
 
 impl Tree {
@@ -14,6 +15,25 @@ impl Tree {
     /// Returns its container, if that is one of LXC or Incus.
     pub fn system_container(&self) -> Option<&ContainerImage> {
         self.container.as_ref().filter(|own| own.engine.is_system())
+    }
+
+    /// Returns whether `path` is mounted from the engine's directory of a container, as `/etc/hosts` is.
+    pub fn is_generated(&self, path: &[u8]) -> bool {
+        let around = self
+            .mounts
+            .iter()
+            .filter(|mount| self.container.is_some() && is_below(path, &mount.path));
+        around
+            .max_by_key(|mount| mount.path.len())
+            .is_some_and(|mount| {
+                let names: Vec<_> = mount.from.split(|byte| *byte == b'/').collect();
+                // In a pod, the ID is that of the infra container.
+                let is_id =
+                    |name: &[u8]| name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit);
+                names
+                    .windows(2)
+                    .any(|pair| pair[0].ends_with(b"containers") && is_id(pair[1]))
+            })
     }
 
     /// Returns whether other containers of its pod move with it.

@@ -3,6 +3,7 @@
 
 pub mod codec;
 pub mod deputy;
+pub mod etc_files;
 pub mod network;
 pub mod renumber;
 pub(crate) mod resource;

@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for containers.
 
 use crate::container;
+use crate::container::etc_files;
 use crate::container::streams;
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
@@ -27,13 +28,20 @@ pub(crate) struct ContainerResource;
 impl Resource for ContainerResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::Container, Kind::Console, Kind::ContainerOutput],
-            decode: |tree, _, record| match record.kind {
+            kinds: &[
+                Kind::Container,
+                Kind::Console,
+                Kind::ContainerOutput,
+                Kind::EtcFile,
+            ],
+            decode: |tree, counts, record| match record.kind {
                 Kind::Container => container::codec::take(tree, record),
+                Kind::EtcFile => etc_files::decode(tree, counts, record),
                 _ => streams::decode(tree, record),
             },
             encode: |tree, out| {
                 container::codec::encode(tree, out);
+                etc_files::encode(tree, out);
                 streams::encode(tree, out)
             },
             validate: |tree| {
@@ -62,6 +70,9 @@ impl Resource for ContainerResource {
             CaptureFileList(|tree, capture| {
                 streams::capture(tree, capture.mode)
                     .map_err(error::io("read the terminal or the log of the container"))
+            }),
+            CaptureFileList(|tree, _| {
+                etc_files::capture(tree).map_err(error::io("read the container's files in /etc"))
             }),
             CaptureEnvironment(|tree, _| {
                 inet::capture::share_orphans(tree).map_err(error::io("list the sockets of the pod"))
@@ -115,10 +126,6 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
         .or(stays)
         .or_else(|| loses_peer(tree, one));
     match one.odd.clone().or(odd) {
-        None if !one.engine.is_system() && !one.engine.is_sandbox() => Found {
-            message: format!("{} leaves its engine here with its volumes; the engine there generates its /etc/hosts and resolv.conf", one.name),
-            ..Found::new(&source::CONTAINER_MOVES, &one.name)
-        },
         None => Found::new(&source::CONTAINER_MOVES, &one.name),
         Some(odd) => {
             let text = format!("{} ({odd})", one.name);
