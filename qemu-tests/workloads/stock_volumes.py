@@ -343,9 +343,13 @@ def nothing_is_deleted_without_a_store():
     Path(STORE).touch()
     start_with_files("docker", "--restart always")
     assert "container-remains" in codes(report := migrate("docker")) and "error" not in report, report
-    run(0, "docker wait box")
-    assert run(0, "for path in / /tmp /data; do docker cp box:$path/file - | tar -xO; done") == "layeranonymousnamed"
-    assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}}' box") == "no"
+    remains = run(0, "docker ps --all --quiet --filter name=box-pmig-remains-")
+    run(0, f"docker wait {remains}")
+    code, text = ask("run", 0, "docker start box")
+    assert code != 0 and "moved-by-pmig" in text, text
+    assert run(0, f"for path in / /tmp /data; do docker cp {remains}:$path/file - | tar -xO; done") == "layeranonymousnamed"
+    assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}}' " + remains) == "no"
+    run(0, f"docker rm {remains}")
     for host in (0, 1):
         remove("docker", host)
     # This one stays frozen, and the next agent completes its removal.

@@ -71,6 +71,18 @@ pub(crate) fn close(engine: &dyn Engine, entry: Option<&str>) -> io::Result<()> 
     }
 }
 
+/// Like [`close`], after a failed removal. If the container `id` still has the name, it gets another.
+pub(crate) fn close_over(engine: &dyn Engine, entry: Option<&str>, id: &str) -> io::Result<()> {
+    close(engine, entry).or_else(|error| {
+        let ((_, name), foreground) = entry
+            .and_then(parse)
+            .zip(engine.foreground())
+            .ok_or(error)?;
+        foreground.retire(id, &format!("{name}-pmig-remains-{id:.12}"), &[])?;
+        close(engine, entry)
+    })
+}
+
 /// Removes the fence of `name`. Returns whether there was one.
 pub(crate) fn remove(engine: &dyn Engine, name: &str) -> io::Result<bool> {
     find(engine, name)?.map_or(Ok(false), |id| engine.remove(&id, &[]).map(|()| true))

@@ -69,15 +69,20 @@ impl Removal {
         Ok(Some(removal))
     }
 
-    /// Removes a container whose processes are dead already. After an error it remains, without its restart policy.
+    /// Removes a container whose processes are dead already. After an error it remains, without its restart policy and its name.
     pub fn resume(entries: &Entries, store: Option<Store>) -> io::Result<()> {
-        let begun = Self::begin(entries, store);
-        if let (Err(cause), Some((qualified, _))) = (&begun, &entries.left_container) {
-            let (kind, id) = EngineKind::split(qualified)?;
-            let may_restart = |error| io::Error::other(format!("{cause}; it may restart: {error}"));
-            kind.engine().forbid_restart(id).map_err(may_restart)?;
+        match (Self::begin(entries, store), &entries.left_container) {
+            (Err(cause), Some((qualified, _))) => {
+                let (kind, id) = EngineKind::split(qualified)?;
+                Err(disable(
+                    kind,
+                    id,
+                    fence::split(&entries.volumes).0.as_deref(),
+                    cause,
+                ))
+            }
+            (begun, _) => begun?.map_or(Ok(()), Self::finish),
         }
-        begun?.map_or(Ok(()), Self::finish)
     }
 
     fn set_aside(&self) -> io::Result<()> {
@@ -108,16 +113,25 @@ impl Removal {
             None => self.failure.take().map_or(Ok(()), Err),
         };
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
-        // Whichever step has failed, a boot must not start what remains.
-        let removed = removed.map_err(|cause| match self.kind.engine().forbid_restart(&self.id) {
-            Ok(()) => cause,
-            Err(error) => io::Error::other(format!("{cause}; it may restart: {error}")),
-        });
-        let removed =
-            removed.and_then(|()| fence::close(&*self.kind.engine(), self.fence.as_deref()));
+        let removed = match removed {
+            Ok(()) => fence::close(&*self.kind.engine(), self.fence.as_deref()),
+            Err(cause) => Err(disable(self.kind, &self.id, self.fence.as_deref(), cause)),
+        };
         networks::release(self.kind.engine().networks(), &self.networks);
         removed.map_err(|error| {
             io::Error::other(format!("{} {} ({error})", self.kind.label(), self.id))
         })
+    }
+}
+
+/// Keeps a boot, and whatever knows its name, from starting what remains of the container `id`. Returns the `cause` of that.
+fn disable(kind: EngineKind, id: &str, fence: Option<&str>, cause: io::Error) -> io::Error {
+    let engine = kind.engine();
+    match engine
+        .forbid_restart(id)
+        .and(fence::close_over(&*engine, fence, id))
+    {
+        Ok(()) => cause,
+        Err(error) => io::Error::other(format!("{cause}; it may start again: {error}")),
     }
 }
