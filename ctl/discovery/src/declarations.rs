@@ -33,9 +33,6 @@ pub(crate) struct Declaration {
     /// See [`pmig_host::workload::Workload::rewrites_pid_file`].
     #[serde(default)]
     pub(crate) rewrites_pid_file: bool,
-    /// See [`pmig_host::workload::Workload::signals_as_itself`].
-    #[serde(default)]
-    pub(crate) signals_as_itself: bool,
     /// See [`pmig_host::workload::Workload::maildrops`].
     pub(crate) maildrop: Option<PathBuf>,
     /// The commands that work only on the host where it runs, unless it has a maildrop.

@@ -98,14 +98,9 @@ pub(crate) fn service(
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = findings.packages;
     discovery.workload.logs = findings.logs;
-    for entry in catalog
-        .declarations
-        .iter()
-        .filter(|entry| entry.covers(unit))
-    {
-        discovery.workload.rewrites_pid_file |= entry.rewrites_pid_file;
-        discovery.workload.signals_as_itself |= entry.signals_as_itself;
-    }
+    let mut declarations = catalog.declarations.iter();
+    discovery.workload.rewrites_pid_file =
+        declarations.any(|entry| entry.rewrites_pid_file && entry.covers(unit));
     discovery.workload.pid_file = pid_file(host, &discovery.workload.items, processes)?;
     Ok(discovery)
 }

@@ -37,9 +37,6 @@ pub struct Workload {
     /// A PID file at the top of a data directory. It keeps the PID that the service has in its own namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid_file: Option<PathBuf>,
-    /// Whether the tools that read that file send signals only with the rights of the service's account.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub signals_as_itself: bool,
     /// The service that runs its container through the engine's command line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub launcher: Option<Launcher>,

@@ -13,7 +13,6 @@ use pmig_image::data;
 use pmig_image::file_rules::runtime_file;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs::status::Status;
 use pmig_vessels::plan;
 use pmig_vessels::tids;
 use std::fs;
@@ -60,15 +59,6 @@ fn published(tree: &Tree) -> io::Result<Option<String>> {
     }
 }
 
-/// Returns whether the account of `service` may signal the process that has its main PID here (`kill_ok_by_cred()`, kernel/signal.c).
-fn may_signal_holder(tree: &Tree, service: &ServiceImage) -> io::Result<bool> {
-    let main = tree.place_of(service.main);
-    let uid = main.map_or(0, |index| tree.processes[index].file_user().0);
-    let holder = Status::read(service.main).unless_gone()?;
-    let uids = holder.and_then(|status| status.uids());
-    Ok(uid == 0 || uids.is_some_and(|[real, _, saved, _]| [real, saved].contains(&uid)))
-}
-
 /// Returns how `service` makes its PID known. `rotations` is the directory of logrotate's rules.
 fn publication(
     tree: &Tree,
@@ -78,11 +68,8 @@ fn publication(
     if data::workload(tree).is_some_and(|workload| workload.rewrites_pid_file) {
         return Ok(Some("writes into its PID file when it reloads".to_owned()));
     }
-    if let Some(workload) = data::workload(tree) {
-        let is_harmless = workload.signals_as_itself && !may_signal_holder(tree, service)?;
-        if let Some(path) = workload.pid_file.as_ref().filter(|_| !is_harmless) {
-            return Ok(Some(format!("keeps in {}", path.display())));
-        }
+    if let Some(path) = data::workload(tree).and_then(|workload| workload.pid_file.as_ref()) {
+        return Ok(Some(format!("keeps in {}", path.display())));
     }
     let setting = |key| service.unit.as_ref().and_then(|unit| unit.setting(key));
     let is_volatile = |path: &&str| {
@@ -199,28 +186,12 @@ mod tests {
             unit: None,
         });
         assert!(ensure_kept(&tree, main + 1).is_ok());
-        // This process holds the number.
-        let holder = nix::unistd::getuid().as_raw();
-        for (signals_as_itself, uid, is_refused) in [
-            (false, holder + 1, true),
-            (true, holder + 1, false),
-            (true, holder, true),
-            (true, 0, true),
-        ] {
-            let own = tree.processes[0].threads[0].credentials.as_mut();
-            own.expect("credentials").credentials.fsuid.set(uid);
-            tree.workload = Some(pmig_host::workload::Workload {
-                pid_file: Some("/srv/a.pid".into()),
-                signals_as_itself,
-                ..Default::default()
-            });
-            assert!(ensure_kept(&tree, main).is_ok());
-            let result = ensure_kept(&tree, main + 1);
-            assert_eq!(
-                matches!(result, Err(VesselError::PidTaken { .. })),
-                is_refused,
-                "{uid}"
-            );
-        }
+        tree.workload = Some(pmig_host::workload::Workload {
+            pid_file: Some("/srv/a.pid".into()),
+            ..Default::default()
+        });
+        assert!(ensure_kept(&tree, main).is_ok());
+        let result = ensure_kept(&tree, main + 1);
+        assert!(matches!(result, Err(VesselError::PidTaken { tid }) if tid == main));
     }
 }
