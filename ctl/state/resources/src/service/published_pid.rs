@@ -24,20 +24,28 @@ pub(super) fn check(tree: &Tree, check: &mut Check<'_>) {
     let Some(service) = tree.service().filter(|_| has_host_pids) else {
         return;
     };
-    // Only an outer child keeps its host PID in a new namespace.
-    let mut needed = match plan::outer_child(tree) {
-        0 => plan::numbers(tree),
-        main => [main].into(),
+    if let Some(cause) = loss_of_pid(tree, check.needs.taken_pty())
+        && let Some(Some(way)) = check.report.checked("the PID files", published(tree))
+    {
+        let object = format!("{}, which {} {way}{cause}", service.main, service.name);
+        check.report.add(&PID_PUBLISHED, object);
+    }
+}
+
+/// Returns a remark on the cause if the main process would get another host PID. Only an outer child keeps that in a new namespace.
+fn loss_of_pid(tree: &Tree, taken_pty: Option<u32>) -> Option<String> {
+    let mut needed = match (plan::outer_child(tree), taken_pty) {
+        (0, Some(index)) => {
+            return Some(format!(
+                " (its pty {index} is taken, so it gets another PID)"
+            ))
+        }
+        (0, None) => plan::numbers(tree),
+        (main, _) => [main].into(),
     };
     needed.retain(|number| !threads::restore::is_ending(*number));
     // The restore asks again, and fails on an error.
-    if !matches!(tids::first_taken(needed), Ok(Some(_))) {
-        return;
-    }
-    if let Some(Some(way)) = check.report.checked("the PID files", published(tree)) {
-        let object = format!("{}, which {} {way}", service.main, service.name);
-        check.report.add(&PID_PUBLISHED, object);
-    }
+    matches!(tids::first_taken(needed), Ok(Some(_))).then(String::new)
 }
 
 /// Fails if the main process of the `survey` has got another `host_pid`, and that is a risk. Its own may have been taken since the
@@ -173,6 +181,23 @@ mod tests {
             assert!(publication(&tree, &service, directory.path())?.is_some());
         }
         Ok(())
+    }
+
+    #[test]
+    fn a_taken_pty_costs_only_a_service_of_a_user_its_pid() {
+        // Above PID_MAX_LIMIT, so that nobody has it.
+        let main = 5 << 20;
+        for (name, expected) in [("a.service", false), ("user@1000/a.service", true)] {
+            let mut tree = pmig_fixtures::image(main);
+            tree.services.push(ServiceImage {
+                name: name.into(),
+                main,
+                is_parted: false,
+                unit: None,
+            });
+            let cause = loss_of_pid(&tree, Some(3));
+            assert_eq!(cause.is_some_and(|cause| cause.contains("pty 3")), expected);
+        }
     }
 
     #[test]
