@@ -25,6 +25,8 @@ use std::io;
 
 /// systemd puts it into the session keyring of each service.
 const INVOCATION_ID: &str = "invocation_id";
+/// Where it has a symlink to that ID for each unit.
+const UNITS: &str = "/run/systemd/units";
 /// How the names of Kerberos's keyrings begin. [`kerberos_risks`] knows who uses those.
 const KERBEROS: [&str; 2] = ["_krb", "_persistent."];
 
@@ -41,8 +43,8 @@ enum Holder<'a> {
     Process(Option<&'a str>),
     /// An application container with this ID.
     Container(&'a str),
-    /// A system container, which has services and logins of its own.
-    System,
+    /// A system container, which has services and logins of its own. The host's services have these invocation IDs.
+    System(&'a [String]),
 }
 
 impl Holder<'_> {
@@ -78,7 +80,7 @@ fn keys_of(tree: &Tree, pid: u32) -> io::Result<Vec<String>> {
     // A program that drops its privileges keeps the keyring that systemd or the engine has made.
     uids.extend(invocation.as_ref().map(|_| 0));
     let holder = match container {
-        Some(image) if image.engine.is_system() => Holder::System,
+        Some(image) if image.engine.is_system() => Holder::System(&invocation_ids()?),
         Some(image) => {
             uids.insert(image.engine.user().unwrap_or(0));
             Holder::Container(&image.id)
@@ -116,9 +118,27 @@ fn invocation_id(pid: u32) -> io::Result<Option<String>> {
     let Some(unit) = service::name_of(&cgroup).filter(|unit| !unit.starts_with("user@")) else {
         return Ok(None);
     };
-    let link = format!("/run/systemd/units/invocation:{unit}");
+    let link = format!("{UNITS}/invocation:{unit}");
     let id = fs::read_link(view::on_host(link.as_ref())).unless_gone()?;
     Ok(id.map(|id| id.to_string_lossy().into_owned()))
+}
+
+/// Returns the invocation IDs of all units of the host.
+fn invocation_ids() -> io::Result<Vec<String>> {
+    let mut ids = Vec::new();
+    let units = fs::read_dir(view::on_host(UNITS.as_ref())).unless_gone()?;
+    for entry in units.into_iter().flatten() {
+        let entry = entry?;
+        if entry
+            .file_name()
+            .as_encoded_bytes()
+            .starts_with(b"invocation:")
+        {
+            let id = fs::read_link(entry.path()).unless_gone()?;
+            ids.extend(id.map(|id| id.to_string_lossy().into_owned()));
+        }
+    }
+    Ok(ids)
 }
 
 /// Returns `None` for a key that is gone, revoked or expired.
@@ -179,9 +199,12 @@ fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
             .transpose()?;
         let id =
             id.map(|id| String::from_iter(id.iter().flatten().map(|byte| format!("{byte:02x}"))));
-        if name == ANONYMOUS
-            && matches!(holder, Holder::Process(invocation) if id.as_deref() != invocation)
-        {
+        let is_anothers = match holder {
+            Holder::Process(invocation) => id.as_deref() != invocation,
+            Holder::System(of_host) => id.is_some_and(|id| of_host.contains(&id)),
+            Holder::Container(_) => false,
+        };
+        if name == ANONYMOUS && is_anothers {
             continue;
         }
         if let Some((user_ring, _)) = keys.iter().find(|(_, name)| *name == format!("_uid.{uid}")) {
@@ -308,7 +331,8 @@ sys.stdin.read()";
             ["of-service"]
         );
         assert_eq!(session_keys(uid, Holder::Process(Some("cd")))?, [""; 0]);
-        assert_eq!(session_keys(uid, Holder::System)?, ["of-service"]);
+        assert_eq!(session_keys(uid, Holder::System(&[]))?, ["of-service"]);
+        assert_eq!(session_keys(uid, Holder::System(&["ab".into()]))?, [""; 0]);
         jobs.push(start("", &["of-login"])?);
         jobs.push(start(&id, &["of-container"])?);
         assert_eq!(session_keys(uid, job)?, ["of-login"]);
