@@ -159,7 +159,19 @@ pub fn describe(
     published: &[SocketAddr],
     inhabitants: &Inhabitants,
 ) -> io::Result<()> {
-    let surroundings = on_host(|host| {
+    let surroundings = survey(workload, references, pids, published, inhabitants)?;
+    workload.surroundings = Some(Box::new(surroundings));
+    Ok(())
+}
+
+fn survey(
+    workload: &mut Workload,
+    references: References,
+    pids: &[u32],
+    published: &[SocketAddr],
+    inhabitants: &Inhabitants,
+) -> io::Result<Surroundings> {
+    on_host(|host| {
         let declarations = declarations::load(host)?;
         let commands = keep_maildrops(host, &declarations, workload)?;
         let (sockets, firewall) = (Sockets::read(host)?, Firewall::load()?);
@@ -202,9 +214,7 @@ pub fn describe(
             neighbours: neighbours::running()?,
             enabled: inhabitants.enabled.clone(),
         })
-    })?;
-    workload.surroundings = Some(Box::new(surroundings));
-    Ok(())
+    })
 }
 
 /// Describes only the ports on which other hosts can reach a job, or a container that has `published` some. Returns `None` if it
@@ -245,8 +255,7 @@ pub fn describe_rootless(
         ..Workload::default()
     };
     let references = References::of_container(std::iter::empty());
-    describe(&mut workload, references, pids, published, inhabitants)?;
-    Ok(*workload.surroundings.unwrap_or_default())
+    survey(&mut workload, references, pids, published, inhabitants)
 }
 
 /// Returns the risks for a job, or for the rootless container `name`. Only root is told of this host's rules, servers and jobs.

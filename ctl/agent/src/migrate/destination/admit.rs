@@ -20,7 +20,6 @@ use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_core::phase::Phase;
 use pmig_host::found::Found;
 use pmig_image::homefs::HomefsImage;
-use pmig_image::tree::Tree;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
@@ -44,6 +43,7 @@ use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
 use pmig_resources::container;
 use pmig_resources::homefs;
+use pmig_state::authz::selection::tree_of;
 use pmig_wire::message::MessageKind;
 use std::thread;
 use std::time::Instant;
@@ -96,17 +96,10 @@ fn judge(
     if !is_allowed && policy.users.is_some() {
         return Ok((allowance, all));
     }
-    let without = allowance
-        .unprivileged
-        .as_ref()
-        .and_then(|_| without_served_directories(&survey.records));
-    let narrowed = without.map(|(records, notes)| {
-        all.extend(notes.iter().map(Found::report));
-        Survey {
-            records,
-            ..survey.clone()
-        }
-    });
+    let narrowed = match allowance.unprivileged {
+        Some(_) => without_served_directories(survey, &mut all)?,
+        None => None,
+    };
     let (found, unreachable) = thread::scope(|scope| {
         let call = || pmig_ties::service::home_unreachable(agent, &survey.records, source);
         let call = is_allowed.then(|| scope.spawn(call));
@@ -250,10 +243,19 @@ impl DestinationRun<'_> {
     }
 }
 
-/// Returns a survey without its served directories, for a user who may not mount them, and the notes on that.
-fn without_served_directories(records: &[u8]) -> Option<(Vec<u8>, Vec<Found>)> {
-    HomefsImage::among(records).filter(|image| image.view.is_none())?;
-    let mut tree = Tree::from_records(records).ok()?;
-    let notes = homefs::restore::decide(&mut tree, false, true);
-    Some((tree.to_records(), notes))
+/// Returns a survey without its served directories, for a user who may not mount them. Adds the `notes` on that.
+fn without_served_directories(
+    survey: &Survey,
+    notes: &mut Vec<ObstacleReport>,
+) -> Result<Option<Survey>, Failure> {
+    if HomefsImage::among(&survey.records).is_none_or(|image| image.view.is_some()) {
+        return Ok(None);
+    }
+    let mut tree = tree_of(&survey.records)?;
+    let found = homefs::restore::decide(&mut tree, false, true);
+    notes.extend(found.iter().map(Found::report));
+    Ok(Some(Survey {
+        records: tree.to_records(),
+        ..survey.clone()
+    }))
 }
