@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Passes on the mail that programs leave in the [maildrop](Workload::maildrops) of a mail server that is away.
 //!
-//! A message is deleted once the server's host has it on disk. So a failure may repeat one, but loses none. What is still here when
-//! the server returns, it picks up itself.
+//! A message is deleted once the server's host has it on disk, so none is lost. That host keeps a receipt, in case its answer is.
+//! What is still here when the server returns, it picks up itself.
 
 use crate::disk;
 use crate::records::Rival;
@@ -21,13 +21,14 @@ use std::fs;
 use std::fs::File;
 use std::fs::Metadata;
 use std::io;
-use std::io::Read;
 use std::io::Seek;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The mode bit that postdrop(1) sets last.
 const COMPLETE: u32 = 0o100;
+/// A sender stops at the first message that fails, so each attempt leaves at most one in doubt.
+const MAX_RECEIPTS: usize = 64;
 
 /// Creates the maildrops of an arriving workload that this host lacks.
 pub(crate) fn provide(workload: &Workload) -> io::Result<()> {
@@ -47,13 +48,15 @@ pub(crate) fn provide(workload: &Workload) -> io::Result<()> {
     Ok(())
 }
 
-fn has_same_content(path: &Path, mut file: &File) -> io::Result<bool> {
-    let (mut new, mut old) = (Vec::new(), Vec::new());
+/// Returns the digest of a message, whose name is its queue ID.
+fn receipt(path: &Path, mut file: &File) -> io::Result<String> {
     file.rewind()?;
-    file.read_to_end(&mut new)?;
-    let other = disk::open(path, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?;
-    other.take(new.len() as u64 + 1).read_to_end(&mut old)?;
-    Ok(new == old)
+    let mut hasher = blake3::Hasher::new();
+    hasher
+        .update(path.as_os_str().as_encoded_bytes())
+        .update(&[0]);
+    io::copy(&mut file, &mut hasher)?;
+    Ok(hasher.finalize().to_string())
 }
 
 impl Workloads {
@@ -136,16 +139,35 @@ impl Workloads {
             );
             metadata::set_access(&file, uid, gid, message.mode & 0o777)?;
             file.sync_all()?;
+            let new = receipt(&message.path, &file)?;
+            let is_there = || {
+                let old = disk::open(&message.path, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?;
+                io::Result::Ok(
+                    old.metadata()?.len() == file.metadata()?.len()
+                        && receipt(&message.path, &old)? == new,
+                )
+            };
             // The end of a visit must find all that is left here.
-            self.locked(|| match self.resident(name)? {
-                Some(_) => match linkat(&file, "", &directory, file_name, AtFlags::AT_EMPTY_PATH) {
-                    // The sender has not got the answer to an earlier attempt.
-                    Err(Errno::EEXIST) if has_same_content(&message.path, &file)? => Ok(()),
-                    linked => linked.map_err(io::Error::from),
-                },
-                None => Err(io::Error::other(format!("{name} has left that host"))),
-            })?;
-            directory.sync_all()
+            self.locked(|| {
+                let mut known = self.residence(name)?;
+                if known.receipts.contains(&new) {
+                    return Ok(());
+                }
+                if self.resident(name)?.is_none() {
+                    return Err(io::Error::other(format!("{name} has left that host")));
+                }
+                match linkat(&file, "", &directory, file_name, AtFlags::AT_EMPTY_PATH) {
+                    // An earlier attempt has failed before its receipt.
+                    Err(Errno::EEXIST) if is_there()? => {}
+                    linked => linked?,
+                }
+                directory.sync_all()?;
+                known
+                    .receipts
+                    .drain(..known.receipts.len().saturating_sub(MAX_RECEIPTS - 1));
+                known.receipts.push(new.clone());
+                self.save_residence(&known)
+            })
         })
     }
 }

@@ -199,6 +199,9 @@ pub(crate) struct Residence {
     /// Where a visitor has gone, once nothing else is left of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) trail: Option<Rival>,
+    /// The digests of the last messages that its maildrops have taken from other hosts, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) receipts: Vec<String>,
     /// Whether the rival was forgotten, and has not been asked since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forgotten: bool,

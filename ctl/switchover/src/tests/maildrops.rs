@@ -77,5 +77,11 @@ fn only_whole_messages_reach_the_maildrop_of_the_owner() -> io::Result<()> {
     }
     assert_eq!(files(&maildrop)?, "d=text");
     assert_eq!(maildrop.join("d").metadata()?.mode() & 0o7777, 0o744);
+    // The server picks it up, and the sender has missed the answer.
+    fs::remove_file(maildrop.join("d"))?;
+    for name in ["d", "e"] {
+        receive("first", maildrop.join(name), false)?;
+    }
+    assert_eq!(files(&maildrop)?, "e=text");
     Ok(())
 }
