@@ -296,10 +296,22 @@ fn unnamed(path: &[u8]) -> Option<File> {
 
 /// Opens a local file for inspection, without blocking.
 pub fn look(path: &[u8]) -> io::Result<File> {
-    OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
-        .open(Path::new(std::ffi::OsStr::from_bytes(path)))
+    look_with(Path::new(std::ffi::OsStr::from_bytes(path)), libc::O_NOCTTY)
+}
+
+/// Like [`look`], with further `flags`. If the caller may, it leaves the atime, which is the [seal](crate::stale_copies::seal) of a
+/// stale copy.
+pub(crate) fn look_with(path: &Path, flags: i32) -> io::Result<File> {
+    let open = |flags| {
+        OpenOptions::new()
+            .read(true)
+            .custom_flags(flags | libc::O_NONBLOCK)
+            .open(path)
+    };
+    match open(flags | libc::O_NOATIME) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) => open(flags),
+        opened => opened,
+    }
 }
 
 /// Reports a file whose directory is not on a hugetlbfs with its page size.

@@ -478,10 +478,7 @@ fn begin(one: &PendingCopy) -> io::Result<Copy> {
         .custom_flags(libc::O_NOFOLLOW)
         .open(parent.reach(&one.entry.temporary))?;
     if one.entry.before.is_some() && !one.has_huge_pages {
-        let mut old = OpenOptions::new()
-            .read(true)
-            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
-            .open(parent.reach(&one.entry.path))?;
+        let mut old = plan::look_with(&parent.reach(&one.entry.path), libc::O_NOFOLLOW)?;
         for part in blocks::parts(&old, one.size)? {
             old.seek(SeekFrom::Start(part.start))?;
             file.seek(SeekFrom::Start(part.start))?;
@@ -727,6 +724,7 @@ mod tests {
             let mut tree = offered(&path, 6, i64::from(u32::MAX));
             let status = file::status_of(File::open(&path)?.as_fd())?;
             let stale = pmig_image::filesync::StaleCopy::of(&tree.files[0].path, &status);
+            crate::stale_copies::seal::apply(&stale)?;
             tree.remnants.extend(is_stale.then_some(stale));
             let id = MigrationId::random().map_err(io::Error::other)?;
             let mut copies = StagedFiles::new(Some(&state.path().join("copies")), id);

@@ -14,9 +14,11 @@ use std::time::UNIX_EPOCH;
 
 /// Timestamps are coarse, and a write sets them before it changes the data. Only tests, which wait for it, shorten this.
 pub static MARGIN_MS: AtomicU64 = AtomicU64::new(if cfg!(test) { 20 } else { 2000 });
-/// tmpfs, ramfs, hugetlbfs, and overlayfs, which may hide one. Without writeback, a store to a mapping need not fault, and
-/// so sets no timestamp. The mapping may be gone again by the freeze.
-const IN_MEMORY: [u32; 4] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x794c_7630];
+/// tmpfs, ramfs and hugetlbfs. Without writeback, a store to a mapping need not fault, and so sets no timestamp. The mapping may be
+/// gone again by the freeze.
+pub(crate) const IN_MEMORY: [u32; 3] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6];
+/// It may hide one of those.
+const OVERLAYFS: u32 = 0x794c_7630;
 
 /// The identity, size and timestamps of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +45,7 @@ impl Stamp {
     pub fn before_reading(file: &File) -> io::Result<Option<Self>> {
         let stamp = Self::from(&file::status_of(file.as_fd())?);
         let kind = fstatfs(file)?.filesystem_type().0 as u32;
-        if IN_MEMORY.contains(&kind) || stamp.is_recent() {
+        if IN_MEMORY.contains(&kind) || kind == OVERLAYFS || stamp.is_recent() {
             return Ok(None);
         }
         // Writeback write-protects the mapped pages, so that the next store to each sets the timestamps.

@@ -3,3 +3,4 @@
 
 pub mod capture;
 pub mod restore;
+pub mod seal;

@@ -2,6 +2,7 @@
 //! Tracks stale copies: files that migrated processes left behind on this host during an earlier stay, or on other
 //! hosts.
 
+use crate::stale_copies::seal;
 use crate::undo_log::files::Stamp;
 use pmig_host::paths::is_below;
 use pmig_host::process_tree::first_alive;
@@ -146,7 +147,8 @@ pub(super) fn ctime_at(path: &[u8]) -> Option<u64> {
 /// An edit may keep the size and mtime, but not the ctime. That also changes with the mode or a link, so it decides only whether
 /// the file is set aside.
 fn is_untouched(stamp: &Stamp, copy: &StaleCopy) -> bool {
-    stamp.is_of(copy) && copy.ctime_ns.is_some() && copy.ctime_ns == ctime_at(&copy.path)
+    let has_ctime = || copy.ctime_ns.is_some() && copy.ctime_ns == ctime_at(&copy.path);
+    stamp.is_of(copy) && seal::is_intact(&copy.path).unwrap_or_else(has_ctime)
 }
 
 /// Returns whether the file with `stamp` is a stale copy that need not be set aside.
@@ -249,12 +251,41 @@ mod tests {
         let (copy, stamp) = (StaleCopy::of(path, &status), Stamp::from(&status));
         assert_eq!(StaleCopy::split_tail(&copy.tail()), (path, copy.ctime_ns));
         assert_eq!(StaleCopy::split_tail(path), (path, None));
+        seal::apply(&copy)?;
         tree.remnants.push(copy);
         assert!(is_disposable(&tree, path, &stamp) && fate(&tree).touched.is_empty());
         std::thread::sleep(std::time::Duration::from_millis(20));
         assert_eq!(Stamp::from(&write("mine")?), stamp);
         assert!(is_stale(&tree, path, &stamp) && !is_disposable(&tree, path, &stamp));
         assert_eq!(fate(&tree).touched, [path.to_vec()]);
+        Ok(())
+    }
+
+    #[test]
+    fn a_stale_copy_on_tmpfs_is_disposable_until_it_is_mapped() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new_in("/dev/shm")?;
+        let path = file.path().as_os_str().as_encoded_bytes();
+        fs::write(&file, "ours")?;
+        file.as_file()
+            .set_times(fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH))?;
+        let (status, mut tree) = (pmig_sys::file::status_of(file.as_fd())?, Tree::default());
+        let stamp = Stamp::from(&status);
+        tree.remnants.push(StaleCopy::of(path, &status));
+        seal::apply(&tree.remnants[0])?;
+        let ctime = ctime_at(path);
+        // A return compares it, and the next access must get a later time than the seal.
+        assert_eq!(io::read_to_string(crate::plan::look(path)?)?, "ours");
+        assert!(is_disposable(&tree, path, &stamp));
+        let edit = "import mmap, os, sys, time
+fd = os.open(sys.argv[1], os.O_RDWR)
+while time.clock_gettime_ns(5) <= os.fstat(fd).st_ctime_ns: pass
+pages = mmap.mmap(fd, 0)
+pages[:] = pages[:].upper()";
+        pmig_sys::command::run(&["python3", "-c", edit, &file.path().to_string_lossy()])
+            .expect("edited");
+        assert_eq!(io::read_to_string(crate::plan::look(path)?)?, "OURS");
+        assert_eq!(ctime_at(path), ctime);
+        assert!(is_stale(&tree, path, &stamp) && !is_disposable(&tree, path, &stamp));
         Ok(())
     }
 

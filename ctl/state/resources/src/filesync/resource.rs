@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for copied files and the metadata of files.
 
 use crate::engine::prelude::*;
+use crate::engine::resource::Leftover;
 use crate::filesync;
 use crate::filesync::tree_codec;
 use crate::ghost_files;
@@ -12,9 +13,13 @@ use pmig_files::manifest;
 use pmig_files::plan;
 use pmig_files::stale_copies;
 use pmig_files::trees;
+use pmig_host::paths::path_of;
 use pmig_image::error::io;
 use pmig_image::filesync::FileAttribute;
+use pmig_image::filesync::StaleCopy;
 use pmig_sys::selinux;
+use pmig_sys::setns;
+use pmig_wire::file::open;
 use pmig_wire::filesync::Attribute;
 use pmig_wire::filesync::Database;
 use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
@@ -90,6 +95,39 @@ impl Resource for FilesyncResource {
             }),
             UndoRecover(stale_copies::restore::clean_up),
         ]
+    }
+
+    fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
+        // A process that stays may have these mapped already.
+        let shared = tree.files.iter().filter(|of| of.has(open::CONTENT_SHARED));
+        let shared = BTreeSet::from_iter(shared.map(|of| &of.path));
+        let copies = tree
+            .remnants
+            .iter()
+            .filter(|copy| copy.ctime_ns.is_some() && !shared.contains(&copy.path));
+        let copies = Vec::from_iter(copies.cloned());
+        (!copies.is_empty()).then(|| Box::new(StaleCopies(copies)) as _)
+    }
+}
+
+/// These stay, and get a seal.
+#[derive(Debug)]
+struct StaleCopies(Vec<StaleCopy>);
+
+impl Leftover for StaleCopies {
+    fn remove(&mut self) {
+        let seal = |copy: StaleCopy| {
+            if let Err(error) = stale_copies::seal::apply(&copy) {
+                tracing::warn!(%error, path = %path_of(&copy.path).display(), "a return will set this file aside");
+            }
+        };
+        let sealed = setns::outside(|| {
+            self.0.drain(..).for_each(seal);
+            Ok(())
+        });
+        if let Err(error) = sealed {
+            tracing::warn!(%error, "a return will set the stale copies in memory aside");
+        }
     }
 }
 
