@@ -79,6 +79,25 @@ impl<'a> Evidence<'a> {
         name_of(directory).trim_start_matches('.') == self.service.prefix()
     }
 
+    /// Returns whether nothing speaks against its own code having written at `path`, which it may have computed.
+    pub(crate) fn may_have_written(&self, path: &Path) -> bool {
+        let is_anothers = |process: &Process| {
+            let unit = process
+                .unit
+                .as_deref()
+                .and_then(|unit| unit.split(['@', '.']).next());
+            unit.is_some_and(|unit| path.iter().any(|name| name == unit))
+                || process.written.iter().any(|file| file.starts_with(path))
+        };
+        self.has_own_code
+            && self
+                .service
+                .processes
+                .iter()
+                .any(|process| process.has_written)
+            && !self.staying.iter().any(is_anothers)
+    }
+
     /// Returns whether its programs contain `path`.
     pub(crate) fn is_compiled_in(&self, path: &Path) -> bool {
         let path = path.as_os_str().as_encoded_bytes();

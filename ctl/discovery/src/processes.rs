@@ -35,6 +35,8 @@ pub(crate) struct Process {
     pub(crate) written: Vec<PathBuf>,
     /// The files in `/usr` that it has mapped, if it is the workload's.
     pub(crate) mapped: BTreeSet<PathBuf>,
+    /// Whether it or a reaped child may have written to a disk, if it is the workload's.
+    pub(crate) has_written: bool,
 }
 
 #[derive(Default)]
@@ -112,7 +114,7 @@ fn read(pid: u32, view: Option<&Mounts>, host: &Mounts) -> io::Result<Process> {
         program: on_host(upgraded.unwrap_or(program)),
         cwd: link("cwd")?.and_then(on_host),
         written,
-        mapped: BTreeSet::new(),
+        ..Process::default()
     })
 }
 
@@ -122,6 +124,12 @@ fn mapped(pid: u32) -> io::Result<BTreeSet<PathBuf>> {
     let names = BTreeSet::from_iter(names.filter(|name| name.starts_with("/usr/")));
     let path = |name: &str| name.trim_end_matches(" (deleted)").into();
     Ok(names.into_iter().map(path).collect())
+}
+
+fn has_written(pid: u32) -> io::Result<bool> {
+    // The kernel may lack CONFIG_TASK_IO_ACCOUNTING.
+    let counters = procfs::read_to_string(procfs::path::of(pid, "io")).unless_unreadable()?;
+    Ok(counters.is_none_or(|text| text.lines().all(|line| line != "write_bytes: 0")))
 }
 
 /// The mounts of the namespaces that have been seen; `None` for the host's.
@@ -174,6 +182,7 @@ impl Processes {
                 if unit.is_some() {
                     all.own.push(Process {
                         mapped: mapped(pid)?,
+                        has_written: has_written(pid)?,
                         ..read(pid, view, host)?
                     });
                 }

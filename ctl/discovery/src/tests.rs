@@ -785,7 +785,7 @@ fn what_only_a_service_can_have_written_in_another_package_is_in_doubt() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_root_are_in_doubt_if_the_name_or_the_program_of_a_service_points_to_them() {
+fn files_of_root_are_in_doubt_if_a_service_may_have_written_them() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/ /var/lib/tool/shipped");
     host.create(
@@ -811,6 +811,19 @@ fn files_of_root_are_in_doubt_if_the_name_or_the_program_of_a_service_points_to_
     assert_eq!(
         doubted(&host),
         ["Copied /data/spool?", "Copied /root/.super?"]
+    );
+    // Once it has written anything, so is what nobody else accounts for.
+    host.start("super.service", &[0], &[STARTED]).has_written = true;
+    host.create(0, "/var/lib/named/1 /srv/held/1");
+    host.start("named.service", &[0], &[]).written = vec!["/srv/held/1".into()];
+    assert_eq!(
+        doubted(&host),
+        [
+            "Copied /data/other?",
+            "Copied /data/spool?",
+            "Copied /queue?",
+            "Copied /root/.super?"
+        ]
     );
 }
 

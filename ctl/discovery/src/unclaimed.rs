@@ -223,7 +223,19 @@ impl Area {
             let is_named = |directory: &&Path| {
                 evidence.is_namesake(directory) && (is_recent || !self.is_packaged)
             };
-            let is_written = |path: &&Path| is_recent && evidence.is_compiled_in(path);
+            // People write in their homes, and the operating system in the directories of packages.
+            let people = host
+                .accounts
+                .iter()
+                .filter(|account| LOGIN_UIDS.contains(&account.uid));
+            let mut homes = people
+                .map(|account| &*account.home)
+                .chain(["/home", "/root"].map(Path::new));
+            let is_unexplained = !self.is_packaged
+                && !homes.any(|home| path.starts_with(home))
+                && evidence.may_have_written(around.first().unwrap_or(&path));
+            let is_written =
+                |path: &&Path| is_recent && (is_unexplained || evidence.is_compiled_in(path));
             let named = around.iter().copied().find(is_named);
             let mut inner = around.first().copied().into_iter().chain([path]);
             return Ok(named
