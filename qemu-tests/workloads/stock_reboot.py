@@ -5,8 +5,10 @@
 import json
 import shlex
 import socket
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 
@@ -298,12 +300,56 @@ def failures() -> None:
     restarts("again during the restore", await_boot())
 
 
+def longest_wait(command: str) -> float:
+    """Returns how long a client of redis waits at most. It connects again at once."""
+    is_over = threading.Event()
+
+    def ask_steadily() -> float:
+        client, longest, answered = None, 0.0, time.monotonic()
+        while not is_over.wait(0.05) or client is None:
+            try:
+                client = client or socket.create_connection((ADDRESS, 6379), 0.2)
+                client.settimeout(CLIENT_TIMEOUT)
+                client.sendall(b"incr requests\r\n")
+                if not (reply := client.recv(99)):
+                    client = None
+            except OSError:
+                client, reply = None, b""
+            if reply.startswith(b":"):
+                longest, answered = max(longest, time.monotonic() - answered), time.monotonic()
+        return longest
+
+    with ThreadPoolExecutor() as pool:
+        waits = pool.submit(ask_steadily)
+        outcome = reboot(command)
+        assert not outcome.get("lost"), outcome
+        # It has loaded its data, and has answered the client.
+        until(SERVER, "redis-cli ping | grep PONG")
+        until(SERVER, f"test $(redis-cli get requests) -gt $(({run(SERVER, 'redis-cli get requests')} + 1))")
+        is_over.set()
+    return waits.result()
+
+
+def waits(*sizes: int) -> None:
+    """Prints the longest wait under `pmigctl reboot` and under `systemctl reboot`, with so many MiB in redis."""
+    prepare()
+    start_redis()
+    run(SERVER, "sed -i /^appendonly.yes/d /etc/redis/redis.conf && systemctl restart redis-server")
+    for mib in sizes:
+        fill = f"for n = 1, {mib * 1024} do redis.call('set', n, string.rep(redis.sha1hex(n), 25)) end"
+        run(SERVER, f"redis-cli eval {shlex.quote(fill)} 0")
+        for command in ("pmigctl reboot", "systemctl reboot", "systemctl reboot", "pmigctl reboot"):
+            print(f"RESULT {mib} MiB, {command}: {longest_wait(command):.1f} s")
+        assert int(run(SERVER, "redis-cli dbsize")) == mib * 1024 + 1
+
+
 upgrade = partial(reboot, verb="upgrade-by")
 main(
     {
         "one_service": partial(keeps, [redis], upgrade),
         "jobs": partial(keeps, [tmux, temporary_file, outgoing], from_tmux, by_kexec, by_systemctl),
         "failures": failures,
+        "waits": waits,
         "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, cron, tmux, outgoing, site], by_kexec, upgrade),
     }
 )

@@ -270,7 +270,9 @@ pub(super) fn run(
         .try_for_each(Cordon::set)
         .context("cannot mark this host as drained")?;
     let status = plan_and_reboot(context, arguments, verbose);
-    if let Some(cordon) = cordon.filter(|_| !matches!(status, Ok(ExitStatus::Success))) {
+    // If this command ends before the freeze, the agent sets its own.
+    let is_saved = save::is_committed()?;
+    if let Some(cordon) = cordon.filter(|_| !is_saved) {
         cordon.lift().context("cannot undrain this host")?;
     }
     status

@@ -52,5 +52,12 @@ pub(super) fn cases() -> Vec<Case> {
         .census_guest()
         .memory_mib(2048)
         .timeout(3600),
+        case(
+            "reboot_waits: the longest wait of a client, beside that of systemctl reboot",
+            "waits 30 300",
+        )
+        .memory_mib(2048)
+        .timeout(3600)
+        .thorough(),
     ]
 }

@@ -17,6 +17,7 @@ use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::save::Membership;
 use crate::checkpoint::save::Save;
+use crate::cordon::Cordon;
 use crate::host::common::own_tree;
 use crate::machine::Source;
 use crate::migrate::driver;
@@ -60,6 +61,7 @@ use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
+use pmig_sys::kexec;
 use pmig_sys::net::ports::Ports;
 use pmig_sys::procfs;
 use pmig_sys::stored;
@@ -440,6 +442,10 @@ pub(crate) fn detached(
         matches!(client.find(), Ok(None))
     });
     let (cancel, ending) = (Cancel::new(), request.ending.unwrap_or(Ending::Reboot));
+    let cordon = Some(&agent.options.cordon).filter(|cordon| !cordon.is_set());
+    cordon
+        .map_or(Ok(()), Cordon::set)
+        .map_err(system_error("the cordon"))?;
     let checked = plan(agent, request, &cancel).and_then(|plan| {
         let mut each = plan.members.into_iter().zip(&request.work);
         each.try_for_each(|(result, work)| {
@@ -458,6 +464,12 @@ pub(crate) fn detached(
         ..Outcome::default()
     }
     .publish();
+    cordon
+        .map_or(Ok(false), Cordon::lift)
+        .map_err(system_error("the cordon"))?;
+    if ending == Ending::Kexec {
+        kexec::unload().map_err(system_error("the kernel that was loaded for kexec"))?;
+    }
     let told = told.and_then(|()| {
         command::run(&[
             "wall",
