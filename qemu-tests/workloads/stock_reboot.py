@@ -32,6 +32,7 @@ from stock_maintenance import (
 ADDRESS, CLIENT = "10.77.0.12", "10.77.0.11"
 DIRECTORY = "/var/lib/pmig/reboot"
 OUTPUT = "/var/tmp/reboot.out"
+JOBS = "pgrep -l -u user 'tmux|python3|bash' || true"
 Part = Callable[[int, ExitStack], list[Check]]
 
 # The runner is the guest's network manager.
@@ -92,6 +93,7 @@ def keeps(parts: list[Part], *reboots: Callable[[], dict]) -> None:
     prepare()
     with ExitStack() as stack:
         checks = [check for part in parts for check in part(0, stack)]
+        jobs = run(SERVER, JOBS)
         for step in reboots:
             outcome = step()
             assert outcome["kept"] and not outcome["lost"], (outcome, journal())
@@ -101,6 +103,7 @@ def keeps(parts: list[Part], *reboots: Callable[[], dict]) -> None:
                 check(SERVER)
             counters = run(0, "nft list table ip refusals")
             assert counters.count("packets 0 ") == 2, counters
+            assert run(SERVER, JOBS) == jobs
 
 
 def same_pid(unit: str) -> Check:
@@ -206,7 +209,8 @@ def by_kexec() -> dict:
     install = f"cp /mnt/vmlinuz /boot/vmlinuz-{release} && ({runner}) | cat /mnt/initramfs.cpio - >/boot/initrd.img-{release}"
     run(SERVER, f"mount -t virtiofs shared /mnt && cd /var/tmp && {install} && umount /mnt")
     outcome = reboot("pmigctl reboot --kexec")
-    run(SERVER, "journalctl --boot=-1 | grep -q kexec.target && rm /boot/{vmlinuz,initrd.img}-*")
+    # The boot protocol's ID of the loader.
+    run(SERVER, "test $(($(cat /proc/sys/kernel/bootloader_type) >> 4)) = 13 && rm /boot/{vmlinuz,initrd.img}-*")
     return outcome
 
 

@@ -221,6 +221,11 @@ impl Restore<'_> {
         phases: &mut Phases<'_>,
     ) -> Result<Ready, Failure> {
         self.await_group()?;
+        // A new terminal takes the lowest free number, which another member may need.
+        let goes_last = saved.tree.ties.image.is_some() && saved.tree.terminals.is_empty();
+        if goes_last {
+            self.await_group()?;
+        }
         phases.run(Phase::Capture, |_| {
             if let Some(files) = &prepared.private_copies {
                 let open = |id| files.open(&saved.checkpoint, &saved.tree, id).map(Some);
@@ -229,6 +234,9 @@ impl Restore<'_> {
             }
             vessel.build(&prepared.captured, None)
         })?;
+        if !goes_last {
+            self.await_group()?;
+        }
         self.agent
             .registry
             .set_pid(id, Role::Destination, vessel.pid());

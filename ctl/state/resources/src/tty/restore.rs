@@ -26,6 +26,7 @@ use pmig_image::file::OpenFile;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_image::tty::TerminalBytes;
+use pmig_sys::sync::lock;
 use pmig_vessels::clone::CloneParams;
 use pmig_vessels::clone_flags::HELPER_CLONE_FLAGS;
 use pmig_vessels::opener::access;
@@ -37,6 +38,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::tty::pair;
 use pmig_wire::tty::Terminal;
 use pmig_wire::tty::Waiting;
+use std::sync::Mutex;
 
 /// `O_LARGEFILE` of include/uapi/asm-generic/fcntl.h; the C library says 0.
 const O_LARGEFILE: i32 = general::O_LARGEFILE as i32;
@@ -56,6 +58,9 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
     terminals.sort_by_key(|one| one.index.get());
     let mut masters = Vec::new();
     // The kernel allocates the lowest free index, so unwanted lower ones are held until all ptys exist.
+    // Another restore may need those.
+    static ALLOCATING: Mutex<()> = Mutex::new(());
+    let turn = (!terminals.is_empty()).then(|| lock(&ALLOCATING));
     let mut fillers = Vec::new();
     for one in &terminals {
         let of = master(restorer.tree, one)?;
@@ -78,6 +83,7 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         list.call("close a terminal", libc::SYS_close, args![number]);
     }
     restorer.restore_helper.run_long(list)?;
+    drop(turn);
     for (one, number) in terminals.into_iter().zip(masters) {
         Pair {
             restorer,
