@@ -37,11 +37,12 @@ Part = Callable[[int, ExitStack], list[Check]]
 
 # The runner is the guest's network manager.
 NETWORK = f"[Unit]\nAfter=network-pre.target\n[Service]\nExecStartPost=ip address replace {SERVICE_ADDRESS}/24 dev eth0\n"
+# The ICMP errors that quote a packet of TCP, and the resets of all but the agent.
 REFUSALS = f"""table ip refusals {{
     chain input {{
         type filter hook input priority 0
         ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} tcp sport != 7788 tcp flags rst counter
-        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} icmp type destination-unreachable @th,240,16 != 7788 counter
+        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} icmp type destination-unreachable @th,136,8 6 counter
     }}
 }}"""
 FIREWALL = """flush ruleset

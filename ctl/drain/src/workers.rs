@@ -219,15 +219,8 @@ impl<'a> Work<'a> {
 
     /// Checkpoints a process that is known to run here still, unless this host has refused it.
     pub(super) fn save(&self, item: &mut Item) {
-        // A checkpoint is restored where its directory is.
-        let bars = |obstacle: &ObstacleReport| {
-            is_of_source(obstacle) && obstacle.code != DIRECTORY_LOST.code
-        };
-        let is_due = match &item.outcome {
-            Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
-            other => other.stayed() && !item.obstacles.iter().any(bars),
-        };
-        match is_due
+        match item
+            .is_due_for_checkpoint()
             .then(|| self.host.save(item.pid, self.is_dry))
             .flatten()
         {
@@ -432,4 +425,18 @@ pub(super) fn concerns_all(code: FailureCode) -> bool {
             | FailureCode::NotTrusted
             | FailureCode::BadConfig
     )
+}
+
+impl Item {
+    /// Returns whether it runs on this host, and no obstacle rules out a checkpoint.
+    pub fn is_due_for_checkpoint(&self) -> bool {
+        // A checkpoint is restored where its directory is.
+        let bars = |obstacle: &ObstacleReport| {
+            is_of_source(obstacle) && obstacle.code != DIRECTORY_LOST.code
+        };
+        match &self.outcome {
+            Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
+            other => other.stayed() && !self.obstacles.iter().any(bars),
+        }
+    }
 }

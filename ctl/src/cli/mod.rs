@@ -606,6 +606,9 @@ pub(crate) struct DrainArgs {
     /// Let `undrain --recall` bring back what this drain moves, as --temporary does
     #[arg(long)]
     pub(crate) recallable: bool,
+    /// The host is rebooting: save what no host takes as `reboot` does, and one by one only what that cannot keep
+    #[arg(long, hide = true, requires = "checkpoint")]
+    pub(crate) for_reboot: bool,
     /// The accepted risks.
     #[command(flatten)]
     pub(crate) risks: RiskArgs,

@@ -6,6 +6,7 @@ use super::shared::RiskArgs;
 use clap::Args;
 use clap::ValueEnum;
 use pmig_proto::Target;
+use std::path::PathBuf;
 
 /// The arguments of `reboot`.
 #[derive(Debug, Args)]
@@ -25,6 +26,9 @@ pub(crate) struct RebootArgs {
     /// The host is shutting down already: keep all that can be kept
     #[arg(long, hide = true, conflicts_with = "kexec")]
     pub(crate) at_shutdown: bool,
+    /// For a drain: the processes whose workloads alone are kept, and the directory of their checkpoints.
+    #[arg(skip)]
+    pub(crate) drained: Option<(Vec<u32>, PathBuf)>,
     /// The accepted risks.
     #[command(flatten)]
     pub(crate) risks: RiskArgs,

@@ -162,6 +162,7 @@ pub(super) fn run(
     }
     interrupt::catch()?;
     let mut report = drain.run(&host);
+    host.save_for_reboot(&mut report)?;
     host.add_checkpoint_notes(&mut report);
     if !context.json {
         drain_text::write_result(&mut io::stdout().lock(), &report, plan.as_ref(), verbose)?;

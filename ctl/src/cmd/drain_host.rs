@@ -3,11 +3,13 @@
 
 use super::context;
 use crate::cli::progress::Progress;
+use crate::cli::reboot::RebootArgs;
 use crate::cli::DrainArgs;
 use crate::cmd::checkpoint;
 use crate::cmd::context::Context;
 use crate::cmd::interrupt;
 use crate::cmd::migrate::in_milliseconds;
+use crate::cmd::reboot;
 use pmig_agent::api::checkpoint::CheckpointRequest;
 use pmig_agent::api::checkpoint::Place;
 use pmig_agent::api::checkpoint::Settings;
@@ -19,6 +21,7 @@ use pmig_agent::explain::Explainer;
 use pmig_agent::history::History;
 use pmig_agent::host::machine::read_only;
 use pmig_agent::membership;
+use pmig_agent::reboot::save;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
@@ -46,6 +49,7 @@ use pmig_runtime::systemd::manager;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
@@ -250,6 +254,58 @@ impl<'a> LocalHost<'a> {
         })
     }
 
+    /// Saves what has stayed for the next boot: as one group, and then singly what that has not kept.
+    pub(super) fn save_for_reboot(&self, report: &mut DrainReport) -> io::Result<()> {
+        let Some(directory) = self
+            .arguments
+            .checkpoint
+            .as_deref()
+            .filter(|_| self.arguments.for_reboot)
+        else {
+            return Ok(());
+        };
+        let stayed = Vec::from_iter(
+            report
+                .processes
+                .iter_mut()
+                .filter(|item| item.outcome.stayed()),
+        );
+        let arguments = RebootArgs {
+            dry_run: false,
+            except: Vec::new(),
+            kexec: false,
+            kernel: None,
+            at_shutdown: true,
+            drained: Some((
+                stayed.iter().map(|item| item.pid).collect(),
+                std::path::absolute(directory)?,
+            )),
+            risks: self.arguments.risks.clone(),
+        };
+        if let Err(error) = reboot::run(self.context, &arguments, false) {
+            eprintln!("pmigctl: they are saved one by one, without their connections: {error:#}");
+        }
+        let has_group = save::is_committed()?;
+        for item in stayed {
+            item.outcome = match has_group && process_tree::is_ending(item.pid) {
+                true => Outcome::Saved {
+                    path: directory.display().to_string(),
+                },
+                false if !item.is_due_for_checkpoint() => continue,
+                false => self
+                    .save_alone(directory, item.pid)
+                    .unwrap_or_else(|failure| Outcome::Failed { failure }),
+            };
+        }
+        Ok(())
+    }
+
+    fn save_alone(&self, directory: &Path, pid: u32) -> Result<Outcome, Failure> {
+        self.in_time("saving", &[pid], Route::Storage, |timeout_ms, progress| {
+            self.save_to(directory, pid, timeout_ms, progress)
+        })
+    }
+
     fn save_to(
         &self,
         directory: &Path,
@@ -384,11 +440,9 @@ impl Host for LocalHost<'_> {
 
     fn save(&self, pid: u32, is_dry: bool) -> Option<Result<Outcome, Failure>> {
         let directory = self.arguments.checkpoint.as_deref()?;
-        Some(match is_dry {
-            true => Ok(Outcome::WouldSave),
-            false => self.in_time("saving", &[pid], Route::Storage, |timeout_ms, progress| {
-                self.save_to(directory, pid, timeout_ms, progress)
-            }),
-        })
+        match is_dry {
+            true => Some(Ok(Outcome::WouldSave)),
+            false => (!self.arguments.for_reboot).then(|| self.save_alone(directory, pid)),
+        }
     }
 }

@@ -21,6 +21,7 @@ use pmig_agent::reboot::save;
 use pmig_drain::work;
 use pmig_drain::work::ServerWork;
 use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -91,6 +92,14 @@ fn find_work(arguments: &RebootArgs, dropped: &[String]) -> anyhow::Result<Serve
         &ProcessFacts::all().context("cannot list the processes")?,
         &excepted,
     )?;
+    if let Some((pids, _)) = &arguments.drained {
+        let mut kept = Vec::new();
+        for work in all.kept {
+            let own = process_tree::below(&targets::roots(&work.target)?)?;
+            kept.extend(own.iter().any(|pid| pids.contains(pid)).then_some(work));
+        }
+        all.kept = kept;
+    }
     all.excepted.extend(
         all.kept
             .extract_if(.., |work| dropped.contains(&work.name))
@@ -123,6 +132,7 @@ fn make_plan(
     let request = RebootRequest {
         work: all.kept.clone(),
         accepted: arguments.risks.accept.clone(),
+        directory: arguments.drained.clone().map(|(_, directory)| directory),
         ending: None,
         detaches: false,
     };
@@ -171,6 +181,7 @@ fn carry_out(
     let request = RebootRequest {
         work: all.kept.clone(),
         accepted: arguments.risks.accept.clone(),
+        directory: arguments.drained.clone().map(|(_, directory)| directory),
         ending: Some(ending),
         detaches: all.around.is_some(),
     };

@@ -6,6 +6,7 @@ use pmig_proto::Failure;
 use pmig_proto::Target;
 use serde::Deserialize;
 use serde::Serialize;
+use std::path::PathBuf;
 
 /// A service, a container or a job that is to outlive the reboot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ pub struct RebootRequest {
     pub work: Vec<Work>,
     /// The codes of the accepted risks.
     pub accepted: Vec<String>,
+    /// The directory in which the checkpoints wait, if that is not pmig's own.
+    pub directory: Option<PathBuf>,
     /// What follows the commit. Without one, only the checks run.
     pub ending: Option<Ending>,
     /// Whether the client is a part of the work. It is answered at once, and the rest begins when it has exited.

@@ -154,7 +154,12 @@ pub(super) fn start_lost(record: &Record, outcome: &mut Outcome) {
 /// Moves the checkpoints of the jobs that `outcome` has lost to a directory of their own, with the files of `/tmp`.
 fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
     let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let directory = Path::new(UNRESTORED).join(time.to_string());
+    let directory = match record.checkpoints == Path::new(DIRECTORY) {
+        true => Path::new(UNRESTORED).join(time.to_string()),
+        false => record
+            .checkpoints
+            .with_file_name(format!("unrestored-{time}")),
+    };
     for job in record.members.iter().filter(|member| member.is_job()) {
         let Some(lost) = outcome
             .lost
@@ -163,10 +168,7 @@ fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
         else {
             continue;
         };
-        let (from, to) = (
-            record::path(&job.file_name()),
-            directory.join(job.file_name()),
-        );
+        let (from, to) = (record.checkpoint(job), directory.join(job.file_name()));
         // Without the commit it may have run on.
         if !from.try_exists()?
             || !(record::path(TRIED).try_exists()? || record::path(COMMITTED).try_exists()?)
@@ -181,13 +183,16 @@ fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
     }
     if directory.try_exists()? {
         for archive in stored::list(Path::new(DIRECTORY), "tar")? {
-            fs::rename(
-                &archive,
-                directory.join(archive.file_name().unwrap_or_default()),
-            )?;
+            let to = directory.join(archive.file_name().unwrap_or_default());
+            match fs::rename(&archive, &to) {
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                    fs::copy(&archive, &to).and_then(|_| fs::File::open(&to)?.sync_all())?
+                }
+                renamed => renamed?,
+            }
         }
         sync_directory(&directory)?;
-        sync_directory(Path::new(UNRESTORED))?;
+        directory.parent().map_or(Ok(()), sync_directory)?;
     }
     Ok(())
 }
@@ -215,7 +220,7 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     // No later boot may restore what starts now, and a full disk may be what it lacks.
     let checkpoints = record.members.iter().filter(|member| !member.is_job());
     let removed = Vec::from_iter(
-        checkpoints.map(|member| stored::remove(&record::path(&member.file_name())).map(drop)),
+        checkpoints.map(|member| stored::remove(&record.checkpoint(member)).map(drop)),
     );
     let steps = [
         removed.into_iter().collect(),
@@ -229,7 +234,7 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
         .into_iter()
         .chain([kept])
         .collect::<io::Result<()>>()?;
-    record::remove()?;
+    record.remove()?;
     forget_fences(&record)?;
     Ok(Some(outcome))
 }

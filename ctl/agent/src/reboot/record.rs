@@ -104,6 +104,8 @@ pub(super) struct Record {
     /// The codes of the accepted risks.
     pub(super) accepted: Vec<String>,
     pub(super) members: Vec<Kept>,
+    /// Where their checkpoints are: [`DIRECTORY`], or a new directory in one that the administrator has named.
+    pub(super) checkpoints: PathBuf,
 }
 
 impl Stored for Record {}
@@ -120,6 +122,18 @@ impl Record {
         RECORDS
             .iter()
             .try_for_each(|name| self.store(&path(name), Durability::Full))
+    }
+
+    pub(super) fn checkpoint(&self, member: &Kept) -> PathBuf {
+        self.checkpoints.join(member.file_name())
+    }
+
+    /// Removes it, with all that it names.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        if self.checkpoints != Path::new(DIRECTORY) {
+            fs::remove_dir_all(&self.checkpoints).unless_gone()?;
+        }
+        remove()
     }
 
     /// Lets all units start. It needs no reload.

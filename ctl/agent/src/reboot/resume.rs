@@ -61,9 +61,8 @@ fn start_manager(uid: u32) -> io::Result<()> {
 }
 
 /// Verifies the checkpoint of `member`, and waits for what it needs of the boot.
-fn open(member: &Kept) -> Result<Saved, Failure> {
-    let file =
-        File::open(record::path(&member.file_name())).map_err(system_error("its checkpoint"))?;
+fn open(record: &Record, member: &Kept) -> Result<Saved, Failure> {
+    let file = File::open(record.checkpoint(member)).map_err(system_error("its checkpoint"))?;
     let saved = Saved::open(vec![file])?;
     member
         .container
@@ -159,10 +158,10 @@ impl Resume<'_> {
             }
         }
         let (all, mut members) = (&self.record.members, Vec::new());
-        for (member, saved) in all
-            .iter()
-            .zip(Group::new(cancel.attempts(all.len())?).each(|index, _| open(&all[index])))
-        {
+        for (member, saved) in all.iter().zip(
+            Group::new(cancel.attempts(all.len())?)
+                .each(|index, _| open(&self.record, &all[index])),
+        ) {
             match saved {
                 Ok(saved) => members.push((member, saved)),
                 Err(failure) => outcome.lose(&member.workload.name, cause_of(&failure)),

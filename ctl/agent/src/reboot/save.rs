@@ -288,7 +288,8 @@ fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<Reboo
             .memory_bytes)
     };
     let state = Path::new(DIRECTORY).parent().unwrap_or(Path::new("/"));
-    let room = statvfs(state).map_err(|errno| unwritable(errno.into()))?;
+    let room = statvfs(request.directory.as_deref().unwrap_or(state))
+        .map_err(|errno| unwritable(errno.into()))?;
     Ok(RebootPlan {
         members: request.work.iter().enumerate().map(check).collect(),
         file_bytes: files::bytes().map_err(system_error("the files in /tmp"))?,
@@ -310,7 +311,8 @@ fn save(
         .iter()
         .try_for_each(|member| member.with_fences(Fence::prepare))
         .map_err(system_error("the fence"))?;
-    let sink = Sink::Folder(Folder::open(Path::new(DIRECTORY), None).map_err(unwritable)?);
+    stored::create_private_directory(&record.checkpoints).map_err(unwritable)?;
+    let sink = Sink::Folder(Folder::open(&record.checkpoints, None).map_err(unwritable)?);
     let results = shared.group.each(|index, cancel| {
         let observer: Observer<'_> = if index == 0 { observer } else { &|_| {} };
         shared.with_save(index, &members[index], cancel, |save| {
@@ -346,6 +348,10 @@ fn run(
         ending,
         accepted: request.accepted.clone(),
         members: members.iter().map(Member::kept).collect(),
+        checkpoints: request
+            .directory
+            .as_ref()
+            .map_or(DIRECTORY.into(), |named| named.join(".reboot")),
     };
     if members.is_empty() {
         return end(ending).map_err(system_error("the reboot"));
@@ -388,7 +394,7 @@ fn end(ending: Ending) -> io::Result<()> {
 fn carry_on(record: &Record) -> io::Result<bool> {
     if !record::path(COMMITTED).try_exists()? {
         boot::release(record)?;
-        record::remove()?;
+        record.remove()?;
         return boot::forget_fences(record).map(|()| false);
     }
     if let Err(error) = end(record.ending) {
