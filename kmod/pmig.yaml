@@ -756,7 +756,7 @@ operations:
     -
       name: guard
       value: 36
-      doc: Drops the packets of the ports at the addresses until the next such request, which has neither to end that.
+      doc: Drops the packets of the ports at the addresses, besides those of earlier such requests, until one has neither.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:

@@ -270,13 +270,24 @@ fn ports<'a>(request: &'a Request<'_>) -> Result<Option<&'a [u8]>, Failure> {
 }
 
 fn guard(request: &Request<'_>) -> Result<(), Failure> {
-    let mut hold = match ports(request)? {
-        Some(ports) => Some(inet::Hold::new(addresses(request)?, Some(ports))?),
-        None => None,
+    /// Each packet of the host passes all of them.
+    const MAX_HOLDS: usize = 256;
+    let Some(ports) = ports(request)? else {
+        // They pass on the packets that they have queued.
+        drop(table::with_guard(|holds| {
+            core::mem::replace(holds, KVec::new())
+        }));
+        return Ok(());
     };
-    hold.iter_mut().for_each(inet::Hold::block_all);
-    table::set_guard(hold);
-    Ok(())
+    let mut hold = inet::Hold::new(addresses(request)?, Some(ports))?;
+    hold.block_all();
+    table::with_guard(|holds| match holds.len() < MAX_HOLDS {
+        true => Ok(holds.push(hold, GFP_KERNEL)?),
+        false => Err(Failure::new(
+            ENOSPC,
+            format_args!("too many addresses have ports of their own"),
+        )),
+    })
 }
 
 fn watch(request: &Request<'_>) -> Result<(), Failure> {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Limits, timeouts and state files of an agent.
 
+use crate::api::reboot::RebootRequest;
+use crate::api::reboot::Work;
 use crate::config::ConfigFile;
 use crate::cordon::Cordon;
 use crate::history::History;
@@ -10,6 +12,8 @@ use std::time::Duration;
 /// The settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// Returns the work of this host for the request of a reboot, as it is now.
+    pub list_work: fn(&RebootRequest) -> std::io::Result<Vec<Work>>,
     /// The maximum number of concurrent migrations, both roles together. A group counts once.
     pub max_migrations: usize,
     /// The maximum number of open peer connections.
@@ -37,6 +41,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            list_work: |request| Ok(request.work.clone()),
             max_migrations: 8,
             max_connections: 256,
             link: LinkOptions::default(),

@@ -110,7 +110,9 @@ fn takes_mail_from_other_hosts() -> bool {
 
 /// Like [`role`] for a process of `unit` with the command name `comm`.
 pub fn role_of_process(unit: &str, comm: &str) -> Option<&'static str> {
-    role(unit).filter(|role| *role != SERVICES[1].0 || LAUNCHERS.contains(&comm))
+    // Incus runs virtual machines in its own cgroup.
+    let role = role(unit).filter(|_| !comm.starts_with("qemu-system-"));
+    role.filter(|role| *role != SERVICES[1].0 || LAUNCHERS.contains(&comm))
 }
 
 /// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a

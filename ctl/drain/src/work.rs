@@ -32,6 +32,8 @@ pub struct ServerWork {
     pub excepted: Vec<String>,
     /// The name of what this command runs in, such as tmux, if that is to be kept.
     pub around: Option<String>,
+    /// The processes of what is excepted.
+    pub excepted_pids: Vec<u32>,
 }
 
 /// Returns whether `process` only continues a login: as `sudo -i`, or as the client of a terminal multiplexer.
@@ -46,15 +48,12 @@ fn continues_login(process: &ProcessFacts, processes: &[ProcessFacts]) -> bool {
         })
 }
 
-/// Returns whether `pid` reads the output of this command, as `tee` does.
-fn reads_output(pid: u32) -> bool {
+/// Returns whether `pid` reads the output of `caller`, as `tee` does.
+fn reads_output(pid: u32, caller: u32) -> bool {
     let link = |pid, fd| fs::read_link(procfs::path::fd(pid, fd)).ok();
     let input =
         link(pid, 0).filter(|input| input.as_os_str().as_encoded_bytes().starts_with(b"pipe:"));
-    input.is_some()
-        && [1, 2]
-            .into_iter()
-            .any(|fd| link(std::process::id(), fd) == input)
+    input.is_some() && [1, 2].into_iter().any(|fd| link(caller, fd) == input)
 }
 
 fn choose(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Choice> {
@@ -66,19 +65,26 @@ fn choose(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Choice> {
     let mut choices = select(processes, &criteria, own);
     infrastructure::spare(&mut choices, &criteria);
     logins::spare(&mut choices, processes, &criteria);
-    choices.retain(|choice| matches!(choice, Choice::Selected(process) if !continues_login(process, processes) && !reads_output(process.pid)));
+    choices.retain(|choice| matches!(choice, Choice::Selected(process) if !continues_login(process, processes) && !reads_output(process.pid, own.line[0])));
     choices
 }
 
-/// Divides the work among `processes`. What has one of the processes `excepted` is not kept.
-pub fn find(processes: &[ProcessFacts], excepted: &[u32]) -> io::Result<ServerWork> {
+/// Divides the work for the command `caller`. What has one of the processes `excepted` is not kept.
+pub fn find(excepted: &[u32], caller: u32) -> io::Result<ServerWork> {
+    let processes = &ProcessFacts::all()?;
     let excepted = with_relatives(excepted, processes);
     // The jobs of this session are work too.
-    let mut own = OwnProcess {
+    let own = OwnProcess {
         session: 0,
+        line: vec![caller],
         ..OwnProcess::read()?
     };
-    let ancestors = own.line.split_off(1);
+    let ancestors = Vec::from_iter(
+        process_tree::lineage(caller)
+            .into_iter()
+            .skip(1)
+            .filter(|pid| *pid != 1),
+    );
     let is_around = |pid: &&u32| {
         processes
             .iter()
@@ -125,11 +131,11 @@ pub fn find(processes: &[ProcessFacts], excepted: &[u32]) -> io::Result<ServerWo
         let pids = process_tree::below(&targets::roots(&work.target)?)?;
         if pids.iter().any(|pid| excepted.contains(pid)) {
             all.excepted.push(work.name);
+            all.excepted_pids.extend(pids);
         } else {
-            all.around = all.around.or_else(|| {
-                pids.contains(&std::process::id())
-                    .then(|| work.name.clone())
-            });
+            all.around = all
+                .around
+                .or_else(|| pids.contains(&caller).then(|| work.name.clone()));
             all.kept.push(work);
         }
     }

@@ -93,6 +93,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         history: History::new(&arguments.state_dir),
         config: context.config.clone(),
         cordon: Cordon::of(&context.socket),
+        list_work: |request| Ok(pmig_drain::work::find(&request.excepted, request.caller)?.kept),
         ..Options::default()
     };
     Maintenance::of(&arguments.state_dir)

@@ -8,14 +8,14 @@ use pmig_agent::client::Client;
 use pmig_agent::reboot::boot;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
-use pmig_runtime::systemd::manager::Manager;
+use pmig_runtime::systemd::boot::await_start;
 use pmig_runtime::systemd::scope::AGENT_UNIT;
 
 fn resume(context: &Context) -> anyhow::Result<()> {
-    Manager::System.start(AGENT_UNIT)?;
+    await_start(AGENT_UNIT)?;
     let resumed: Result<(), Failure> = Client::connect(&context.socket)?.resume();
     // If it has died, the next one thaws or kills what is frozen. Only then is it known which services run.
-    Manager::System.start(AGENT_UNIT)?;
+    await_start(AGENT_UNIT)?;
     Ok(resumed?)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn run(context: &Context, step: BootStep) -> anyhow::Result<ExitStatu
             )?;
             let outcome = outcome.unwrap_or_default();
             print!("{outcome}");
-            if !outcome.lost.is_empty() {
+            if !outcome.is_whole() {
                 return Ok(ExitStatus::Failure);
             }
         }

@@ -6,7 +6,6 @@ use anyhow::Context;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::command;
-use pmig_sys::gone::UnlessGone;
 use pmig_sys::kexec;
 use pmig_sys::procfs;
 use pmig_sys::stored;
@@ -61,20 +60,22 @@ pub(super) fn require_module(release: &str) -> Result<(), Failure> {
     })
 }
 
+/// Opens its image and its initramfs, without which it may not find the root file system.
+pub(super) fn files(release: &str) -> anyhow::Result<[File; 2]> {
+    let open = |name: String| {
+        File::open(Path::new(BOOT).join(&name))
+            .with_context(|| format!("--kexec needs {BOOT}/{name}"))
+    };
+    let initrd =
+        open(format!("initramfs-{release}.img")).or_else(|_| open(format!("initrd.img-{release}")));
+    Ok([open(format!("{IMAGE}{release}"))?, initrd?])
+}
+
 /// Loads it for kexec, with the command line of the running one.
 pub(super) fn load(release: &str) -> anyhow::Result<()> {
-    let path = Path::new(BOOT).join(format!("{IMAGE}{release}"));
-    let load = || {
-        let initrd =
-            File::open(Path::new(BOOT).join(format!("initrd.img-{release}"))).unless_gone()?;
-        let line = procfs::read_to_string("/proc/cmdline")?;
-        kexec::load(
-            &File::open(&path)?,
-            initrd.as_ref(),
-            &CString::new(line.trim_end())?,
-        )
-    };
-    load().with_context(|| format!("cannot load {} for --kexec", path.display()))
+    let ([image, initrd], line) = (files(release)?, procfs::read_to_string("/proc/cmdline")?);
+    kexec::load(&image, &initrd, &CString::new(line.trim_end())?)
+        .with_context(|| format!("cannot load {release} for --kexec"))
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ use pmig_agent::reboot::outcome::cause_of;
 use pmig_agent::reboot::save;
 use pmig_drain::work;
 use pmig_drain::work::ServerWork;
-use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_runtime::systemd::boot;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
@@ -35,7 +35,7 @@ use std::io;
 
 /// Without these the next boot would leave the services fenced.
 const BOOT_UNITS: [&str; 2] = ["pmig-guard.service", "pmig-resume.service"];
-/// How often the work is listed, if some of it ends meanwhile.
+/// How often the work is listed, if some of it ends or begins meanwhile.
 const ATTEMPTS: usize = 5;
 
 /// Fails unless this host is at rest, and its next boot can end the reboot.
@@ -54,6 +54,11 @@ fn check_host(context: &Context, arguments: &RebootArgs) -> anyhow::Result<()> {
     let busy = |text: &str| Err(Failure::new(FailureCode::Busy, text).into());
     if !status.active.is_empty() || !status.in_doubt.is_empty() {
         return busy("a migration has not ended: see `pmigctl status`");
+    }
+    if !arguments.at_shutdown
+        && let Err(error) = boot::require_no_inhibitor()
+    {
+        return busy(&error.to_string());
     }
     let is_linked = Client::connect(&context.socket)?
         .ties()?
@@ -88,10 +93,7 @@ fn find_work(arguments: &RebootArgs, dropped: &[String]) -> anyhow::Result<Serve
     for target in &arguments.except {
         excepted.extend(targets::roots(target)?);
     }
-    let mut all = work::find(
-        &ProcessFacts::all().context("cannot list the processes")?,
-        &excepted,
-    )?;
+    let mut all = work::find(&excepted, std::process::id()).context("cannot list the work")?;
     if let Some((pids, _)) = &arguments.drained {
         let mut kept = Vec::new();
         for work in all.kept {
@@ -106,6 +108,18 @@ fn find_work(arguments: &RebootArgs, dropped: &[String]) -> anyhow::Result<Serve
             .map(|work| work.name),
     );
     Ok(all)
+}
+
+fn request_for(arguments: &RebootArgs, all: &ServerWork, ending: Option<Ending>) -> RebootRequest {
+    RebootRequest {
+        work: all.kept.clone(),
+        excepted: all.excepted_pids.clone(),
+        caller: std::process::id(),
+        accepted: arguments.risks.accept.clone(),
+        directory: arguments.drained.clone().map(|(_, directory)| directory),
+        ending,
+        detaches: ending.is_some() && all.around.is_some(),
+    }
 }
 
 fn ask(
@@ -129,13 +143,7 @@ fn make_plan(
     kernel: &str,
     all: &ServerWork,
 ) -> anyhow::Result<Plan> {
-    let request = RebootRequest {
-        work: all.kept.clone(),
-        accepted: arguments.risks.accept.clone(),
-        directory: arguments.drained.clone().map(|(_, directory)| directory),
-        ending: None,
-        detaches: false,
-    };
+    let request = request_for(arguments, all, None);
     let mut found = ask(context, request, "checking")?.context("the agent has sent no plan")?;
     // This command is in its way. The agent checks it again once that has exited.
     for (_, result) in all
@@ -178,13 +186,7 @@ fn carry_out(
         (_, true) => next_kernel::load(kernel).map(|()| Ending::Kexec)?,
         _ => Ending::Reboot,
     };
-    let request = RebootRequest {
-        work: all.kept.clone(),
-        accepted: arguments.risks.accept.clone(),
-        directory: arguments.drained.clone().map(|(_, directory)| directory),
-        ending: Some(ending),
-        detaches: all.around.is_some(),
-    };
+    let request = request_for(arguments, all, Some(ending));
     match ask(context, request, "saving") {
         // The agent has ended, with the host or before it. The next one reboots.
         Err(_) if save::is_committed()? => Ok(()),
@@ -207,6 +209,9 @@ fn plan_and_reboot(
         .clone()
         .map_or_else(next_kernel::newest, Ok)?;
     next_kernel::require_module(&kernel)?;
+    if arguments.kexec {
+        next_kernel::files(&kernel)?;
+    }
     let (mut dropped, mut attempts) = (Vec::new(), 0);
     loop {
         let all = find_work(arguments, &dropped)?;
@@ -218,7 +223,8 @@ fn plan_and_reboot(
                 dropped.push(name.to_owned());
             }
             arguments.at_shutdown
-                || failure.code == FailureCode::NoSuchProcess && attempts < ATTEMPTS
+                || [FailureCode::NoSuchProcess, FailureCode::Busy].contains(&failure.code)
+                    && attempts < ATTEMPTS
         };
         if plan
             .restarted

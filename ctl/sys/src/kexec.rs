@@ -9,13 +9,8 @@ use std::io;
 use std::os::fd::AsRawFd;
 
 /// Loads `kernel`, whose signature the running one checks as Secure Boot requires.
-pub fn load(kernel: &File, initrd: Option<&File>, command_line: &CStr) -> io::Result<()> {
-    let flags = initrd.map_or(libc::KEXEC_FILE_NO_INITRAMFS, |_| 0);
-    call(
-        [kernel.as_raw_fd(), initrd.map_or(-1, File::as_raw_fd)],
-        command_line,
-        flags,
-    )
+pub fn load(kernel: &File, initrd: &File, command_line: &CStr) -> io::Result<()> {
+    call([kernel, initrd].map(File::as_raw_fd), command_line, 0)
 }
 
 /// Undoes [`load`]. systemd would take that kernel for any reboot.

@@ -24,7 +24,7 @@ static SCOPES: Global<Mutex<KVVec<Scope>>> = unsafe { Global::new() };
 static TRACKED: Global<Mutex<KVVec<usize>>> = unsafe { Global::new() };
 
 // SAFETY: As above.
-static GUARD: Global<Mutex<Option<Hold>>> = unsafe { Global::new() };
+static GUARD: Global<Mutex<KVec<Hold>>> = unsafe { Global::new() };
 
 static READY: Atomic<bool> = Atomic::new(false);
 
@@ -36,7 +36,7 @@ pub(crate) fn init() {
             SESSIONS.init(kernel::new_mutex!(KVVec::new()));
             SCOPES.init(kernel::new_mutex!(KVVec::new()));
             TRACKED.init(kernel::new_mutex!(KVVec::new()));
-            GUARD.init(kernel::new_mutex!(None));
+            GUARD.init(kernel::new_mutex!(KVec::new()));
             deferred::init();
             deadline::init();
         }
@@ -48,7 +48,7 @@ pub(crate) fn clear() {
     *SESSIONS.lock() = KVVec::new();
     *SCOPES.lock() = KVVec::new();
     *TRACKED.lock() = KVVec::new();
-    set_guard(None);
+    *GUARD.lock() = KVec::new();
     deferred::clear();
     deadline::clear();
 }
@@ -68,8 +68,7 @@ pub(super) fn with_tracked<T>(body: impl FnOnce(&mut KVVec<usize>) -> T) -> T {
     body(&mut TRACKED.lock())
 }
 
-/// Replaces the hold that belongs to no session. The old one passes on the packets that it has queued.
-pub(crate) fn set_guard(hold: Option<Hold>) {
-    let old = core::mem::replace(&mut *GUARD.lock(), hold);
-    drop(old);
+/// Runs `body` with the holds that belong to no session. No lock of this module is taken within.
+pub(crate) fn with_guard<T>(body: impl FnOnce(&mut KVec<Hold>) -> T) -> T {
+    body(&mut GUARD.lock())
 }

@@ -134,7 +134,7 @@ wire_enum! {
         /// As `Recall` without `Program`, for a placeholder that an unprivileged user controls. It first gets the mm of the
         /// process `Tid`, which is killed. Fails with `EPERM` if it is traced, has used io_uring, or shares anything.
         Convert = 35,
-        /// Drops the packets of `Ports` at `Addresses` until the next such request, which has neither to end that. It needs no
+        /// Drops the packets of `Ports` at `Addresses`, besides those of earlier such requests, until one has neither. It needs no
         /// session, and so covers a shutdown and a boot.
         Guard = 36,
     }

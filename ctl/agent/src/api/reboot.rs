@@ -36,6 +36,10 @@ pub enum Ending {
 pub struct RebootRequest {
     /// All of it.
     pub work: Vec<Work>,
+    /// The processes whose workloads are not kept.
+    pub excepted: Vec<u32>,
+    /// The client.
+    pub caller: u32,
     /// The codes of the accepted risks.
     pub accepted: Vec<String>,
     /// The directory in which the checkpoints wait, if that is not pmig's own.

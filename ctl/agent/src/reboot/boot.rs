@@ -2,6 +2,7 @@
 
 //! The two steps of a boot that work without the agent and the module.
 
+use crate::reboot::files;
 use crate::reboot::files::Kind;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::record;
@@ -13,7 +14,6 @@ use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::TRIED;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::manager::Manager;
-use pmig_runtime::systemd::restore::start_afresh;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::netlink::Netlink;
@@ -33,16 +33,20 @@ pub(super) const TOKEN: &str = "/run/pmig/resumable";
 /// Has a directory for each reboot that has left checkpoints of jobs.
 const UNRESTORED: &str = "/var/lib/pmig/unrestored";
 
+/// Where an agent that starts looks for the restart policies that are off.
+const WORKSPACES: &str = "/var/lib/pmig/containers";
+
 /// Keeps this host from answering the peers of the work.
 pub(super) fn guard(commit: &Commit) -> Result<(), KernelError> {
     let mapped = |address: &IpAddr| match address {
         IpAddr::V4(own) => own.to_ipv6_mapped().octets(),
         IpAddr::V6(own) => own.octets(),
     };
-    Netlink.open()?.guard(
-        &Vec::from_iter(commit.addresses.iter().map(mapped)),
-        &commit.ports,
-    )
+    let mut kernel = Netlink.open()?;
+    commit.ports.iter().try_for_each(|(own, ports)| match own {
+        Some(address) => kernel.guard(&[mapped(address)], ports),
+        None => kernel.guard(&Vec::from_iter(commit.addresses.iter().map(mapped)), ports),
+    })
 }
 
 /// Lifts the guard and the fences. Without the module there is no guard.
@@ -64,7 +68,7 @@ pub fn begin() -> io::Result<()> {
         return Ok(());
     }
     let mut outcome = Outcome::default();
-    if let Err(cause) = prepare(&record) {
+    if let Err(cause) = prepare(&record, &mut outcome) {
         record
             .members
             .iter()
@@ -74,7 +78,7 @@ pub fn begin() -> io::Result<()> {
     outcome.write()
 }
 
-fn prepare(record: &Record) -> io::Result<()> {
+fn prepare(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
     if record::rename(COMMITTED, TRIED).unless_gone()?.is_none() {
         return Err(io::Error::other(
             match record::path(TRIED).try_exists()? {
@@ -88,12 +92,19 @@ fn prepare(record: &Record) -> io::Result<()> {
         procfs::path::sysctl("kernel/ns_last_pid"),
         commit.last_pid.to_string(),
     )?;
-    let unpack = |kind| {
+    let mut unpack = |kind| {
         let mut archives = commit
             .archives
             .iter()
             .filter(|archive| archive.kind == kind);
-        archives.try_for_each(|archive| archive.unpack(Path::new(DIRECTORY)))
+        match archives.try_for_each(|archive| archive.unpack(Path::new(DIRECTORY))) {
+            // Any user can leave a file that tar cannot put back. A workload that has it open is not restored.
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => {
+                outcome.missing_files.push(error.to_string());
+                Ok(())
+            }
+            unpacked => unpacked,
+        }
     };
     let guarded = guard(&commit);
     // A job can be restored later.
@@ -114,8 +125,7 @@ pub fn is_resumable() -> io::Result<bool> {
 /// Starts a service or container with its own commands, unless it runs.
 fn start(member: &Kept) -> io::Result<()> {
     if let Some(container) = &member.container {
-        container.await_engine()?;
-        container.start()?;
+        container.start(&Path::new(WORKSPACES).join(format!("reboot-{}", member.pid)))?;
     }
     let Some(unit) = &member.workload.unit else {
         return Ok(());
@@ -133,13 +143,34 @@ fn start(member: &Kept) -> io::Result<()> {
         .filter(|trigger| trigger.is_active);
     triggers
         .try_for_each(|trigger| fence::queue_start(&trigger.name))
-        .and(start_afresh(unit))
+        .and(fence::queue_start(unit))
+}
+
+fn remove_stale_files(outcome: &Outcome) -> io::Result<()> {
+    let Some(Commit { runtime, .. }) = Commit::load(&record::path(TRIED))? else {
+        return Ok(());
+    };
+    let needed = Vec::from_iter(
+        outcome
+            .kept
+            .iter()
+            .filter_map(|name| runtime.get(name))
+            .flatten(),
+    );
+    let stale = runtime
+        .values()
+        .flatten()
+        .filter(|entry| !needed.contains(entry));
+    files::remove_stale(&Vec::from_iter(stale), &record::path(TRIED))
 }
 
 /// Starts the services and containers that `outcome` has lost. Services come first, since an engine may take long.
 pub(super) fn start_lost(record: &Record, outcome: &mut Outcome) {
     let mut members = Vec::from_iter(record.members.iter().filter(|member| !member.is_job()));
     members.sort_by_key(|member| member.container.is_some());
+    if let Err(error) = remove_stale_files(outcome) {
+        tracing::error!(%error, "services that start anew may find their old files in /run");
+    }
     for member in members {
         if let Some(lost) = outcome
             .lost
@@ -181,7 +212,9 @@ fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
         sync_directory(&to)?;
         lost.checkpoint = Some(to);
     }
-    if directory.try_exists()? {
+    if directory.try_exists()? || !outcome.missing_files.is_empty() {
+        stored::create_private_directory(&directory)?;
+        outcome.remains = Some(directory.clone());
         for archive in stored::list(Path::new(DIRECTORY), "tar")? {
             let to = directory.join(archive.file_name().unwrap_or_default());
             match fs::rename(&archive, &to) {

@@ -6,12 +6,15 @@ use crate::plumbing;
 use nix::unistd::Uid;
 use nix::unistd::User;
 use pmig_host::paths::path_of;
+use pmig_image::data;
 use pmig_image::tree::Tree;
 use pmig_runtime::systemd::restore::runtime_directories;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::stored;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
@@ -65,6 +68,9 @@ const KEEPS_ALL: [&str; 5] = [
     "--xattrs-include=*",
 ];
 
+/// The entries of `/run` by the names of the workloads that use them.
+pub(super) type Claims = BTreeMap<String, Vec<PathBuf>>;
+
 /// Which files an archive has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -98,9 +104,13 @@ fn run(tar: &mut Command) -> io::Result<()> {
         .output()?;
     match output.status.code() {
         Some(0 | 1) => Ok(()),
-        _ => Err(io::Error::other(
-            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        )),
+        _ => {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            Err(io::Error::other(format!(
+                "{:.200}",
+                errors.lines().next().unwrap_or_default()
+            )))
+        }
     }
 }
 
@@ -144,7 +154,10 @@ impl Archive {
         let (path, mut tar) = (self.path(directory), Command::new("tar"));
         let mut file = File::open(&path)?;
         if checksum(&mut file)? != self.crc32c {
-            return Err(io::Error::other(format!("{} is damaged", path.display())));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{} is damaged", path.display()),
+            ));
         }
         if let Kind::User(uid) = self.kind {
             let user = User::from_uid(Uid::from_raw(uid))?
@@ -193,33 +206,30 @@ struct Evidence {
 }
 
 impl Evidence {
-    fn of(trees: &[Tree]) -> io::Result<Self> {
+    fn of(tree: &Tree) -> io::Result<Self> {
         let mut own = Self::default();
-        for tree in trees {
-            let sockets = tree.unix_sockets.iter().map(|end| &end.name);
-            let open = tree
-                .files
+        let sockets = tree.unix_sockets.iter().map(|end| &end.name);
+        let open = tree
+            .files
+            .iter()
+            .map(|of| &of.path)
+            .chain(sockets)
+            .filter(|path| tree.is_hosts(path));
+        let all = open.chain(tree.mounts.iter().map(|mount| &mount.from));
+        own.paths
+            .extend(all.map(|path| path_of(path.strip_prefix(b"/var").unwrap_or(path)).to_owned()));
+        own.pids
+            .extend(tree.processes.iter().map(|image| image.host_pid()));
+        own.uids.extend(
+            tree.processes
                 .iter()
-                .map(|of| &of.path)
-                .chain(sockets)
-                .filter(|path| tree.is_hosts(path));
-            let all = open.chain(tree.mounts.iter().map(|mount| &mount.from));
-            own.paths.extend(
-                all.map(|path| path_of(path.strip_prefix(b"/var").unwrap_or(path)).to_owned()),
-            );
-            own.pids
-                .extend(tree.processes.iter().map(|image| image.host_pid()));
-            own.uids.extend(
-                tree.processes
-                    .iter()
-                    .filter(|_| tree.container.is_none())
-                    .map(|image| image.file_user().0),
-            );
-            if let Some(service) = tree.service() {
-                own.paths.extend(runtime_directories(&service.name)?);
-                own.names
-                    .extend(service.name.split(['@', '.']).next().map(str::to_owned));
-            }
+                .filter(|_| tree.container.is_none())
+                .map(|image| image.file_user().0),
+        );
+        if let Some(service) = tree.service() {
+            own.paths.extend(runtime_directories(&service.name)?);
+            own.names
+                .extend(service.name.split(['@', '.']).next().map(str::to_owned));
         }
         Ok(own)
     }
@@ -281,25 +291,46 @@ impl Evidence {
 }
 
 /// Archives the files of the frozen `trees` in `directory`.
-pub(super) fn archive(trees: &[Tree], directory: &Path) -> io::Result<Vec<Archive>> {
-    let evidence = Evidence::of(trees)?;
-    let runtime = RUNTIME
-        .iter()
-        .map(|path| evidence.select(Path::new(path)))
-        .collect::<io::Result<Vec<_>>>()?;
+pub(super) fn archive(trees: &[Tree], directory: &Path) -> io::Result<(Vec<Archive>, Claims)> {
+    let (mut claims, mut uids) = (Claims::new(), BTreeSet::new());
+    for tree in trees {
+        let evidence = Evidence::of(tree)?;
+        let name = data::workload(tree).map(|workload| workload.name.clone());
+        let own = claims.entry(name.unwrap_or_default()).or_default();
+        for directory in RUNTIME {
+            own.extend(evidence.select(Path::new(directory))?);
+        }
+        uids.extend(evidence.uids);
+    }
+    let runtime = BTreeSet::from_iter(claims.values().flatten().cloned());
     let mut sets = vec![
         (Kind::Scratch, scratch_files()?),
-        (Kind::Runtime, runtime.concat()),
+        (Kind::Runtime, Vec::from_iter(runtime)),
     ];
-    for uid in &evidence.uids {
+    for uid in &uids {
         let mut own = entries(format!("/run/user/{uid}").as_ref())?;
         own.retain(|path| !OF_THE_SESSION.contains(&stem(path)) && stem(path) != "bus");
         sets.push((Kind::User(*uid), own));
     }
     sets.retain(|(_, paths)| !paths.is_empty());
-    sets.iter()
-        .map(|(kind, paths)| Archive::create(*kind, paths, directory))
-        .collect()
+    let archives = sets
+        .iter()
+        .map(|(kind, paths)| Archive::create(*kind, paths, directory));
+    Ok((archives.collect::<io::Result<_>>()?, claims))
+}
+
+/// Removes the files in `entries` of `/run` that are no newer than the file `than`, and so have come from the archive. A service that
+/// starts anew would take them for signs that it has run in this boot.
+pub(super) fn remove_stale(entries: &[&PathBuf], than: &Path) -> io::Result<()> {
+    for entry in entries.iter().filter(|entry| entry.exists()) {
+        let mut find = Command::new("find");
+        find.arg(entry)
+            .args(["-xdev", "-type", "f,p", "!", "-newer"])
+            .arg(than)
+            .arg("-delete");
+        command::run_within(&mut find, "find", command::LONG)?;
+    }
+    Ok(())
 }
 
 /// Estimates the size of the archives. What is in `/run` is small.

@@ -7,18 +7,23 @@ use crate::host::common::members;
 use crate::plan::CheckpointData;
 use crate::plan::MemberPlan;
 use crate::plan::Plan;
+use crate::plumbing;
 use pmig_discovery::Discovery;
 use pmig_host::addresses;
 use pmig_host::stored_process::Process;
+use pmig_host::unit_name;
 use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_runtime::adapters::RUNTIMES;
 use pmig_runtime::lifecycle::kept::KeptContainer;
 use pmig_runtime::lifecycle::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
+use pmig_runtime::systemd::boot;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
+use pmig_runtime::systemd::service;
 use pmig_runtime::systemd::triggers;
 use pmig_runtime::targets;
 use std::collections::BTreeSet;
@@ -55,6 +60,9 @@ impl Member {
         for runtime in RUNTIMES {
             runtime.survey(&pids, &mut found)?;
         }
+        if found.container.is_none() && found.services.is_empty() {
+            require_no_second_start(&own.cgroup)?;
+        }
         let member = |work: &Work| pmig_host::workload::Member {
             name: work.name.clone(),
             cgroup: work.cgroup.clone(),
@@ -89,6 +97,23 @@ impl Member {
             ..MemberPlan::default()
         });
         plan
+    }
+}
+
+/// Fails for a job in `cgroup` that a unit has left behind, and would start again at the boot.
+fn require_no_second_start(cgroup: &str) -> Result<(), Failure> {
+    let unit = unit_name::user_service(cgroup).map(|(name, _)| name);
+    let unit = unit.or_else(|| {
+        service::name_of(cgroup)
+            .filter(|unit| !plumbing::restarts_at_reboot(unit))
+            .map(str::to_owned)
+    });
+    match unit {
+        Some(unit) if boot::starts(&unit).map_err(system_error("its unit"))? => {
+            let text = format!("{unit} does not supervise it, and would start a second copy: make it the unit's main process");
+            Err(Failure::new(FailureCode::NotMovable, text))
+        }
+        _ => Ok(()),
     }
 }
 

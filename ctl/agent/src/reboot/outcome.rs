@@ -40,6 +40,10 @@ pub struct Outcome {
     pub kept: Vec<String>,
     /// The others.
     pub lost: Vec<Lost>,
+    /// Why files of `/tmp`, `/dev/shm` or `/run` are missing.
+    pub missing_files: Vec<String>,
+    /// The directory that has the archives of those, and the checkpoints of lost jobs.
+    pub remains: Option<PathBuf>,
     /// From their freeze to their thaw.
     pub pause_ms: u64,
     /// Why the host has not rebooted, if no client was left to be told.
@@ -52,6 +56,11 @@ impl Outcome {
     /// Returns that of this boot.
     pub fn read() -> io::Result<Option<Self>> {
         Self::load(Path::new(FILE))
+    }
+
+    /// Returns whether nothing is lost.
+    pub fn is_whole(&self) -> bool {
+        self.lost.is_empty() && self.missing_files.is_empty()
     }
 
     /// Notes that `name` has not been restored, unless that has an earlier cause.
@@ -77,7 +86,8 @@ impl Outcome {
         self.write()?;
         let text = match (&self.refusal, self.lost.len()) {
             (Some(_), _) => "pmig: this host has not rebooted".to_owned(),
-            (None, 0) => return stored::remove(Path::new(MOTD)).map(drop),
+            _ if self.is_whole() => return stored::remove(Path::new(MOTD)).map(drop),
+            (None, 0) => "pmig: the reboot has not kept all temporary files".to_owned(),
             (None, lost) => format!(
                 "pmig: the reboot has not kept {lost} of {} workloads",
                 lost + self.kept.len()
@@ -114,9 +124,22 @@ impl fmt::Display for Outcome {
                         writeln!(out, "  {name} is saved: pmigctl restore {}", path.display())?
                     }
                     (None, Some(why)) => writeln!(out, "  {name} does NOT run: {why}")?,
-                    (None, None) => writeln!(out, "  {name} has been started anew")?,
+                    (None, None) => {
+                        writeln!(out, "  {name} has been started anew, as after a crash")?
+                    }
                 }
             }
+        }
+        for cause in &self.missing_files {
+            let archives = self
+                .remains
+                .as_deref()
+                .unwrap_or(Path::new("/var/lib/pmig/reboot"));
+            writeln!(
+                out,
+                "Not all temporary files are back ({cause}). {} has their archives.",
+                archives.display()
+            )?;
         }
         match self.kept.len() {
             0 => Ok(()),

@@ -4,6 +4,7 @@
 
 use crate::api::reboot::Ending;
 use crate::reboot::files::Archive;
+use crate::reboot::files::Claims;
 use pmig_checkpoint::series;
 use pmig_host::stored_process::Process;
 use pmig_host::workload::Workload;
@@ -149,12 +150,15 @@ impl Record {
 /// What is known only of the frozen work.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Commit {
-    /// Where its peers wait.
+    /// Those of the host.
     pub(super) addresses: BTreeSet<IpAddr>,
-    pub(super) ports: Ports,
+    /// Where its peers wait: at one address, or at all.
+    pub(super) ports: Vec<(Option<IpAddr>, Ports)>,
     /// After this PID come many that it does not have.
     pub(super) last_pid: u32,
     pub(super) archives: Vec<Archive>,
+    /// The entries of `/run` that each workload uses.
+    pub(super) runtime: Claims,
 }
 
 impl Stored for Commit {}

@@ -31,14 +31,15 @@ use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-
 use pmig_resources::inet::in_place;
 use pmig_resources::siblings::remnant;
-use pmig_runtime::systemd::manager::Manager;
+use pmig_runtime::systemd::boot::await_start;
+use pmig_runtime::systemd::login;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use pmig_wire::inet::OUTSIDE;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -57,7 +58,7 @@ struct Resume<'a> {
 }
 
 fn start_manager(uid: u32) -> io::Result<()> {
-    Manager::System.start(&format!("user@{uid}.service"))
+    await_start(&format!("user@{uid}.service"))
 }
 
 /// Verifies the checkpoint of `member`, and waits for what it needs of the boot.
@@ -152,9 +153,11 @@ impl Resume<'_> {
             Commit::load(&record::path(TRIED)).map_err(system_error("the record of the reboot"))?;
         for archive in commit.iter().flat_map(|commit| &commit.archives) {
             if let Kind::User(uid) = archive.kind {
-                start_manager(uid)
-                    .and_then(|()| archive.unpack(Path::new(DIRECTORY)))
-                    .map_err(system_error("the files in /run/user"))?;
+                let unpacked =
+                    start_manager(uid).and_then(|()| archive.unpack(Path::new(DIRECTORY)));
+                outcome
+                    .missing_files
+                    .extend(unpacked.err().map(|error| error.to_string()));
             }
         }
         let (all, mut members) = (&self.record.members, Vec::new());
@@ -180,6 +183,11 @@ impl Resume<'_> {
                     .min(),
             )
         });
+        let users = members
+            .iter()
+            .filter(|(member, _)| member.container.is_none())
+            .filter_map(|(_, saved)| saved.tree.first());
+        let users = BTreeSet::from_iter(users.map(|first| first.file_user().0));
         let mut running = Vec::new();
         while !members.is_empty() {
             cancel.check()?;
@@ -214,6 +222,11 @@ impl Resume<'_> {
         // They need not wait for the memory of the others.
         self.release();
         boot::start_lost(&self.record, outcome);
+        // Their sessions are gone, and the end of the next one would stop a user's manager and remove his runtime files.
+        users
+            .into_iter()
+            .try_for_each(login::hold_session)
+            .map_err(system_error("a logind session"))?;
         for (name, restored) in &running {
             if let Err(failure) = await_memory(self.agent, restored.id, &restored.job) {
                 outcome.lose(name, cause_of(&failure));
@@ -233,14 +246,12 @@ pub(crate) fn serve(agent: &Agent, stream: &UnixStream) -> Result<(), Failure> {
     if !stored::remove(Path::new(boot::TOKEN)).map_err(&failed)? {
         return Ok(());
     }
-    let (resume, mut outcome) = (
-        Resume {
-            agent,
-            record,
-            released_at: OnceLock::new(),
-        },
-        Outcome::default(),
-    );
+    let mut outcome = Outcome::read().map_err(&failed)?.unwrap_or_default();
+    let resume = Resume {
+        agent,
+        record,
+        released_at: OnceLock::new(),
+    };
     let resumed = watched(stream, None, |cancel, _| resume.run(&mut outcome, cancel));
     resumed.and(outcome.write().map_err(failed))
 }

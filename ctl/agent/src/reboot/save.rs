@@ -53,6 +53,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_resources::inet::in_place;
+use pmig_runtime::systemd::boot::require_no_inhibitor;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_sys::atomic_file::sync_directory;
@@ -62,7 +63,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
 use pmig_sys::kexec;
-use pmig_sys::net::ports::Ports;
 use pmig_sys::procfs;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
@@ -83,6 +83,8 @@ use std::time::Duration;
 
 /// How long a client that is a part of the work may take to exit.
 const EXIT_LIMIT: Duration = Duration::from_secs(60);
+/// For how long after that a failure is tried again.
+const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// What the members share.
 struct Shared<'a> {
@@ -167,13 +169,32 @@ impl<'a> Shared<'a> {
         self.draft.as_ref().ok_or(io::ErrorKind::NotFound.into())
     }
 
+    /// Fails if something has begun since the plan that the reboot would end.
+    fn require_no_news(&self) -> Result<(), Failure> {
+        if self.request.ending == Some(Ending::Shutdown) {
+            return Ok(());
+        }
+        require_no_inhibitor()
+            .map_err(|error| Failure::new(FailureCode::Busy, error.to_string()))?;
+        let now = (self.agent.options.list_work)(self.request)
+            .map_err(system_error("listing the work"))?;
+        match now.iter().find(|work| {
+            self.request
+                .work
+                .iter()
+                .all(|known| known.target != work.target)
+        }) {
+            Some(new) => Err(Failure::new(
+                FailureCode::Busy,
+                format!("{} has begun meanwhile: try again", new.name),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Makes all that the frozen work has written durable, and sets the guard.
     fn draft_commit(&self) -> Result<(), Failure> {
-        let (trees, mut ports) = (lock(&self.frozen), Ports::default());
-        trees
-            .iter()
-            .filter_map(in_place::ports)
-            .for_each(|own| ports.extend(&own));
+        let trees = lock(&self.frozen);
         let pids = trees
             .iter()
             .flat_map(|tree| &tree.processes)
@@ -183,11 +204,13 @@ impl<'a> Shared<'a> {
                 .trim()
                 .parse()
                 .map_err(io::Error::other)?;
+            let (archives, runtime) = files::archive(&trees, Path::new(DIRECTORY))?;
             let commit = Commit {
                 addresses: self.addresses.clone(),
-                ports,
+                ports: in_place::ports_by_address(&trees),
                 last_pid: before_free_pids(pids.collect(), most),
-                archives: files::archive(&trees, Path::new(DIRECTORY))?,
+                archives,
+                runtime,
             };
             self.draft()?.write_all(commit.to_json()?.as_bytes())?;
             nix::unistd::sync();
@@ -222,7 +245,7 @@ impl Membership for Part<'_> {
         // So that the freeze has little left to sync.
         self.group().lead(self.index, self.cancel, || {
             nix::unistd::sync();
-            Ok(())
+            self.shared.require_no_news()
         })
     }
 
@@ -343,6 +366,8 @@ fn run(
         .iter()
         .map(describe)
         .collect::<Result<Vec<_>, _>>()?;
+    // Hosts may share the named directory.
+    let id = Group::new(Vec::new()).new_id()?;
     let record = Record {
         agent: Process::of(std::process::id()).map_err(system_error("the agent"))?,
         ending,
@@ -351,7 +376,9 @@ fn run(
         checkpoints: request
             .directory
             .as_ref()
-            .map_or(DIRECTORY.into(), |named| named.join(".reboot")),
+            .map_or(DIRECTORY.into(), |named| {
+                named.join(format!(".reboot-{id}"))
+            }),
     };
     if members.is_empty() {
         return end(ending).map_err(system_error("the reboot"));
@@ -452,16 +479,30 @@ pub(crate) fn detached(
     cordon
         .map_or(Ok(()), Cordon::set)
         .map_err(system_error("the cordon"))?;
-    let checked = plan(agent, request, &cancel).and_then(|plan| {
-        let mut each = plan.members.into_iter().zip(&request.work);
-        each.try_for_each(|(result, work)| {
-            result
-                .map(drop)
-                .map_err(|failure| failure.of_member(&work.name))
-        })
-    });
-    let Err(failure) = checked.and_then(|()| run(agent, request, ending, &cancel, &|_| {})) else {
-        return Ok(());
+    let attempt = || {
+        let mut request = RebootRequest {
+            caller: std::process::id(),
+            ..request.clone()
+        };
+        request.work =
+            (agent.options.list_work)(&request).map_err(system_error("listing the work"))?;
+        for (result, work) in plan(agent, &request, &cancel)?
+            .members
+            .into_iter()
+            .zip(&request.work)
+        {
+            result.map_err(|failure| failure.of_member(&work.name))?;
+        }
+        run(agent, &request, ending, &cancel, &|_| {})
+    };
+    // The script that has called it may be about to end too.
+    let deadline = Deadline::after(SETTLE_LIMIT);
+    let failure = loop {
+        match attempt() {
+            Ok(()) => return Ok(()),
+            Err(_) if deadline.pause(Duration::from_secs(1)) => {}
+            Err(failure) => break failure,
+        }
     };
     let refusal = Some(outcome::cause_of(&failure));
     tracing::error!(refusal, "this host does not reboot");

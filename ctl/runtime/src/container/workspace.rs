@@ -86,6 +86,11 @@ impl Workspace {
         self.write(SUSPENDED, &[engine.qualify(id), policy.to_owned()])
     }
 
+    /// Leaves what it records to the next agent.
+    pub(crate) fn keep(mut self) {
+        *self.is_kept.get_mut() = true;
+    }
+
     fn write(&self, name: &str, lines: &[String]) -> io::Result<()> {
         let (path, text) = (self.directory.join(name), lines.join("\n"));
         atomic_file::replace(&path, text.as_bytes(), 0o666, Durability::Full).map(drop)

@@ -4,13 +4,15 @@
 
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::workspace::Workspace;
 use crate::engines::Dispatch;
+use crate::systemd::boot;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
-use crate::systemd::manager::Manager;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;
+use std::path::Path;
 
 /// What it takes to start such a container without its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,16 +41,25 @@ impl KeptContainer {
         };
         for unit in units {
             if word(&properties(Some(unit), "LoadState")?, "LoadState") == "loaded" {
-                Manager::System.start(unit)?;
+                boot::await_start(unit)?;
             }
         }
         Ok(())
     }
 
-    /// Gives it its restart policy, and starts it with its own command unless it runs.
-    pub fn start(&self) -> io::Result<()> {
+    /// Gives it its restart policy, and starts it with its own command unless it runs. Otherwise the next agent finds the
+    /// policy in the new `workspace`.
+    pub fn start(&self, workspace: &Path) -> io::Result<()> {
         let (kind, id) = EngineKind::split(&self.id)?;
-        kind.engine().take_over(id, &self.restart)?;
+        if let Err(error) = self
+            .await_engine()
+            .and_then(|()| kind.engine().take_over(id, &self.restart))
+        {
+            let workspace = Workspace::new(workspace)?;
+            workspace.will_suspend(kind, id, &self.restart)?;
+            workspace.keep();
+            return Err(error);
+        }
         kind.engine().start(id)
     }
 }

@@ -3,18 +3,24 @@
 //!
 //! If the destination would not start such a unit, it gets a link in `multi-user.target.wants` until it leaves.
 
+use crate::systemd::manager::parse;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use pmig_host::unit_name;
 use pmig_host::view;
 use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
 /// The properties that name the units whose start pulls in another.
 const PARENTS: &str = "WantedBy,RequiredBy,BoundBy,UpheldBy";
@@ -90,4 +96,33 @@ pub fn remove(unit: &str) -> io::Result<()> {
         Some(()) => sync_directory(&link),
         None => Ok(()),
     }
+}
+
+/// Starts a system unit, and waits as long as a boot may take for it and for all that it is ordered after.
+pub fn await_start(unit: &str) -> io::Result<()> {
+    const LIMIT: Duration = Duration::from_secs(15 * 60);
+    command::run_within(
+        Command::new("systemctl").args(["start", "--", unit]),
+        unit,
+        LIMIT,
+    )
+    .map(drop)
+}
+
+/// Fails while a program holds a lock against a shutdown, as apt does while dpkg runs (systemd-inhibit(1)).
+pub fn require_no_inhibitor() -> io::Result<()> {
+    // logind has a file for each lock.
+    for path in stored::entries(Path::new("/run/systemd/inhibit"))?
+        .iter()
+        .filter(|path| path.extension().is_none())
+    {
+        let lock = parse(&fs::read_to_string(path).unless_gone()?.unwrap_or_default());
+        if word(&lock, "MODE") == "block" && word(&lock, "WHAT").contains("shutdown") {
+            let (who, why) = (word(&lock, "WHO"), word(&lock, "WHY"));
+            return Err(io::Error::other(format!(
+                "{who} inhibits a shutdown ({why}): wait until it has ended"
+            )));
+        }
+    }
+    Ok(())
 }

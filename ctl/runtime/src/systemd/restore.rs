@@ -528,19 +528,6 @@ pub(crate) fn clean_up(claimed: &[String]) {
     }
 }
 
-/// Starts the fenced service `name` with its own commands, unless it runs. It finds no runtime files that a boot would not leave.
-pub fn start_afresh(name: &str) -> io::Result<()> {
-    if !is_inactive(name)? {
-        return Ok(());
-    }
-    if Manager::of(name) == Manager::System && runtime_directory::settings(name)?.is_empty() {
-        for directory in runtime_directories(name)? {
-            fs::remove_dir_all(directory).unless_gone()?;
-        }
-    }
-    fence::queue_start(name)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -157,18 +157,23 @@ pub fn differs_in(
     (!will_do).then_some(difference)
 }
 
-/// Returns whether others may have changed a file during a reboot, as they may at any time: the processes only read it or append
-/// to it, and their mappings still have their pages.
+/// Returns whether the processes can go on with a file that has changed during a reboot. Others may change at any time what they only
+/// read or append to, but cannot put another file in its place. A boot does that with logs and with the host's files in `/run`.
 fn may_change_in_place(tree: &Tree, open: &OpenFile, status: &Status) -> bool {
-    let uses = tree.uses();
+    let (uses, path) = (tree.uses(), &open.path);
+    let is_renewed =
+        path.starts_with(b"/var/log/") || path.ends_with(b".log") || path.starts_with(b"/run/");
+    let has_shrunk = status.size < open.file.size.get();
     let mut all = tree
         .files
         .iter()
         .filter(|file| file.object() == open.object());
-    all.all(|file| {
-        (!file.is_writable() || file.has(open::APPEND))
-            && (uses.vmas(file.id()).is_empty() || status.size >= file.file.size.get())
-    })
+    (is_renewed || status.inode == open.file.inode.get())
+        && all.all(|file| match file.is_writable() {
+            _ if has_shrunk && !uses.vmas(file.id()).is_empty() => false,
+            true => file.has(open::APPEND) && (is_renewed || !has_shrunk),
+            false => true,
+        })
 }
 
 /// Returns whether the processes write or lock the file, so that no equal one with another mtime will do.

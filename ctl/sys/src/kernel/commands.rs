@@ -425,7 +425,7 @@ pub trait Kernel: Send + fmt::Debug {
         self.netlink()?.execute(request)
     }
 
-    /// Drops the packets of `ports` at `addresses` until [`Self::lift_guard`].
+    /// Drops the packets of `ports` at `addresses` too, until [`Self::lift_guard`].
     fn guard(&mut self, addresses: &[[u8; 16]], ports: &Ports) -> Result<(), KernelError> {
         let request =
             Request::new(Command::Guard).attribute(Attribute::Addresses, addresses.concat());

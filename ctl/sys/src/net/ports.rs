@@ -21,12 +21,6 @@ impl Ports {
         if is_tcp { &mut self.tcp } else { &mut self.udp }.insert(port);
     }
 
-    /// Adds those of `other`.
-    pub fn extend(&mut self, other: &Self) {
-        self.tcp.extend(&other.tcp);
-        self.udp.extend(&other.udp);
-    }
-
     /// Returns them as the module takes them.
     pub(crate) fn bitmap(&self) -> Vec<u8> {
         let mut bitmap = vec![0; PORTS_BYTES];

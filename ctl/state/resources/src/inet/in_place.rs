@@ -6,6 +6,7 @@ use pmig_image::data;
 use pmig_image::tree::Tree;
 use pmig_sys::net::ports::Ports;
 use pmig_wire::inet::TCP;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -31,6 +32,24 @@ pub fn ports(tree: &Tree) -> Option<Ports> {
     let mut ports = data::is_in_place(tree).then(Ports::default)?;
     ends(tree).for_each(|(is_tcp, end)| ports.insert(is_tcp, end.port()));
     Some(ports)
+}
+
+/// Returns the ports of `trees` by their addresses, of which `None` stands for all. Another address may have sshd on such a port.
+pub fn ports_by_address(trees: &[Tree]) -> Vec<(Option<IpAddr>, Ports)> {
+    let all = BTreeSet::from_iter(trees.iter().flat_map(ends));
+    let wildcards = all
+        .iter()
+        .filter(|(_, end)| end.ip().to_canonical().is_unspecified());
+    let wildcards = BTreeSet::from_iter(wildcards.map(|(is_tcp, end)| (*is_tcp, end.port())));
+    let mut sorted = BTreeMap::<_, Ports>::new();
+    for (is_tcp, end) in all {
+        let address = (!wildcards.contains(&(is_tcp, end.port()))).then(|| end.ip().to_canonical());
+        sorted
+            .entry(address)
+            .or_default()
+            .insert(is_tcp, end.port());
+    }
+    sorted.into_iter().collect()
 }
 
 /// Returns the host's addresses that it cannot do without.
