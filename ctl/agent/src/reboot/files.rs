@@ -35,15 +35,18 @@ const SCRATCH: [&str; 2] = ["/tmp", "/dev/shm"];
 /// Each entry of these has one owner. That of a unit which runs once in a boot must not come back.
 const RUNTIME: [&str; 2] = ["/run", "/run/lock"];
 /// The entries of those that the host makes anew, besides those that are named like its services.
-const OF_THE_HOST: [&str; 12] = [
+const OF_THE_HOST: [&str; 15] = [
     "containers",
     "credentials",
+    "crun",
+    "libpod",
     "lock",
     "log",
     "media",
     "mount",
     "netns",
     "pmig",
+    "runc",
     "systemd",
     "udev",
     "user",
@@ -191,6 +194,8 @@ fn scratch_files() -> io::Result<Vec<PathBuf>> {
     }
     // The checkpoint of a service has its private /tmp.
     all.retain(|path| !stem(path).starts_with("systemd-private-"));
+    // After a boot, podman fails to allocate the locks that are still taken in these.
+    all.retain(|path| !(path.starts_with("/dev/shm") && stem(path).starts_with("libpod_")));
     Ok(all)
 }
 
