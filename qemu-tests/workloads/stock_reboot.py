@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 
-from home_harness import ask, main, main_pid, pmigctl, run, until, write
+from home_harness import HERE, ask, main, main_pid, pmigctl, run, until, write
 from stock_maintenance import (
     CLIENT_TIMEOUT,
     REDIS,
@@ -204,6 +204,45 @@ def published(_spare: int, stack: ExitStack) -> list[Check]:
     return [pushes(6380, stack), has_policy]
 
 
+def podman(_spare: int, stack: ExitStack) -> list[Check]:
+    """Two containers. `cache` has not the first address, which a plain start would give it."""
+    run(SERVER, f"{HERE}/make_root.sh /var/tmp/box bash sleep redis-server && tar -cC /var/tmp/box . | podman import - box")
+    run(SERVER, "systemctl unmask podman-restart && systemctl enable --now podman-restart && podman run --rm box sleep 0")
+    start = "env -u INVOCATION_ID podman run --detach"
+    run(SERVER, f"{start} --name idle box sleep infinity")
+    options = "--name cache --restart always --publish 6380:6379 --volume data:/data"
+    run(SERVER, f"{start} {options} box redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
+    run(SERVER, "podman exec cache bash -c 'for place in / /data /dev/shm; do echo $place >$place/note; done'")
+    until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
+    run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
+    describe = "podman inspect --format '{{.Id}} {{.State.Status}} {{.State.StartedAt}} {{.NetworkSettings.IPAddress}} {{.HostConfig.RestartPolicy.Name}}' cache idle"
+    before = run(SERVER, describe)
+
+    def is_same(host: int) -> None:
+        assert run(host, describe) == before, before
+        assert podman_notes("/", "/data", "/dev/shm")
+
+    return [pushes(6380, stack), is_same]
+
+
+def podman_notes(*places: str) -> bool:
+    return all(run(SERVER, f"podman exec cache bash -c 'echo $(<{place}/note)'") == place for place in places)
+
+
+def keeps_podman() -> None:
+    """After a second reboot, with a damaged checkpoint, the container runs anew with its files."""
+    keeps([podman], reboot)
+    length = f"redis-cli -h {ADDRESS} -p 6380 llen numbers"
+    written, pid = run(0, length), run(SERVER, "podman inspect --format {{.State.Pid}} cache")
+    damage = f"dd if=/dev/urandom of={DIRECTORY}/{pid}.pmig bs=4k seek=1 count=1 conv=notrunc"
+    write(SERVER, "/etc/systemd/system/pmig-guard.service.d/damage.conf", f"[Service]\nExecStartPre={damage}\n")
+    outcome = reboot()
+    assert len(outcome["kept"]) == 1 and ["checkpoint-damaged" in lost["cause"] for lost in outcome["lost"]] == [True], (outcome, journal())
+    until(0, f"{length} | grep -x {written}")
+    assert podman_notes("/", "/data")
+    assert run(SERVER, "podman inspect --format {{.HostConfig.RestartPolicy.Name}} cache") == "always"
+
+
 def by_kexec() -> dict:
     release = run(SERVER, "uname -r")
     runner = "cp /run/pmig-runner runner && echo runner | busybox cpio -o -H newc"
@@ -354,6 +393,7 @@ main(
         "one_service": partial(keeps, [redis], upgrade),
         "jobs": partial(keeps, [tmux, temporary_file, outgoing], from_tmux, by_kexec, by_systemctl),
         "failures": failures,
+        "podman": keeps_podman,
         "waits": waits,
         "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, cron, tmux, outgoing, site], by_kexec, upgrade),
     }

@@ -53,6 +53,11 @@ pub(super) fn cases() -> Vec<Case> {
         .memory_mib(2048)
         .timeout(3600),
         case(
+            "reboot_keeps_podman: with its address and its files, also after a damaged checkpoint",
+            "podman",
+        )
+        .timeout(2400),
+        case(
             "reboot_waits: the longest wait of a client, beside that of systemctl reboot",
             "waits 30 300",
         )

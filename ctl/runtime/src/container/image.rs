@@ -11,6 +11,13 @@ use std::sync::Arc;
 
 /// Tells a pod from a volume in [`ContainerImage::owned`].
 pub(crate) const POD_PREFIX: &str = "pod/";
+/// What a [kept](Storage::Kept) container of Docker or podman owns. No volume can have this name.
+const KEPT: &str = "storage/kept";
+
+/// Returns whether `owned` is of such a container, which is only ever stopped.
+pub(crate) fn is_kept(owned: &[String]) -> bool {
+    owned.iter().any(|entry| entry == KEPT)
+}
 
 /// A container engine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -182,6 +189,8 @@ pub struct ContainerImage {
     pub outputs: [u64; 2],
     /// Whether a client waits for it in the foreground, and is to stay attached.
     pub is_attached: bool,
+    /// Whether podman deletes it when it exits, or at the next boot: `--rm`. Not encoded.
+    pub is_ephemeral: bool,
     /// Upper layer of its root overlay on the source. Not encoded.
     pub changes: PathBuf,
     /// Where its files are.
@@ -213,6 +222,7 @@ impl ContainerImage {
                 let pod = self.pod.iter().map(|name| format!("{POD_PREFIX}{name}"));
                 self.volumes.iter().cloned().chain(pod).collect()
             }
+            Storage::Kept if !self.engine.is_system() => vec![KEPT.to_owned()],
             storage => vec![storage.name().to_owned()],
         }
     }
@@ -223,13 +233,22 @@ impl ContainerImage {
         if !self.siblings.is_empty() {
             self.odd = Some("a checkpoint would lack the other containers of its pod".to_owned());
         }
-        if self.engine.is_system() || in_place && self.engine == EngineKind::Docker {
-            self.storage = Storage::Kept;
-        } else if in_place {
-            self.odd = Some(format!(
-                "a reboot keeps no container of {}",
-                self.engine.name()
-            ));
+        if self.engine.is_system() || in_place {
+            match self.reboot_obstacle() {
+                None => self.storage = Storage::Kept,
+                Some(kind) => self.odd = Some(format!("a reboot keeps no {kind}")),
+            }
+        }
+    }
+
+    /// Returns what it is, if it cannot stay with its engine.
+    fn reboot_obstacle(&self) -> Option<&'static str> {
+        match self.engine {
+            EngineKind::Sandbox(_) => Some("sandbox of bwrap"),
+            EngineKind::Rootless(_) => Some("rootless container"),
+            EngineKind::Podman if self.pod.is_some() => Some("pod"),
+            EngineKind::Podman if self.unit.is_some() => Some("quadlet"),
+            _ => self.is_ephemeral.then_some("container with --rm"),
         }
     }
 
@@ -255,6 +274,27 @@ pub struct Container {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn podman_keeps_only_plain_containers_of_root() {
+        let plain = ContainerImage {
+            volumes: vec!["kept".into()],
+            ..ContainerImage::default()
+        };
+        assert!(!is_kept(&plain.owned()));
+        let stays = |change: fn(&mut ContainerImage)| {
+            let mut image = plain.clone();
+            change(&mut image);
+            image.stay(true);
+            assert_eq!(is_kept(&image.owned()), image.odd.is_none());
+            image.odd.unwrap_or_default()
+        };
+        assert_eq!(stays(|_| {}), "");
+        assert!(stays(|image| image.is_ephemeral = true).ends_with("--rm"));
+        assert!(stays(|image| image.pod = Some("shop".into())).ends_with("pod"));
+        assert!(stays(|image| image.unit = Some("web.service".into())).ends_with("quadlet"));
+        assert!(stays(|image| image.engine = EngineKind::Rootless(1000)).contains("rootless"));
+    }
 
     #[test]
     fn an_id_without_an_engine_is_podmans() {

@@ -10,6 +10,7 @@ use crate::container::engine::Placeholder;
 use crate::container::fence;
 use crate::container::foreground::Foreground;
 use crate::container::http;
+use crate::container::image::is_kept;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -264,7 +265,7 @@ impl Engine for Docker {
     }
 
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
-        if kept::is_kept(owned) {
+        if is_kept(owned) {
             return Ok(Data::default());
         }
         let container = api::inspect(id)?;
@@ -301,7 +302,7 @@ impl Engine for Docker {
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
-        if kept::is_kept(volumes) {
+        if is_kept(volumes) {
             return kept::stop(id);
         }
         match api::call_if_known(&format!("DELETE /containers/{id}?force=1&v=1")) {

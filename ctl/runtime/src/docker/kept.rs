@@ -8,7 +8,6 @@ use super::layer;
 use super::shim;
 use crate::container::engine::Placeholder;
 use crate::container::image::ContainerImage;
-use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::workspace::Workspace;
@@ -21,11 +20,6 @@ use serde_json::Value;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-
-/// Returns whether `owned` is what [`ContainerImage::owned`] says of such a container.
-pub(super) fn is_kept(owned: &[String]) -> bool {
-    owned == [Storage::Kept.name()]
-}
 
 fn blocker(container: &Value) -> io::Result<PathBuf> {
     Ok(view::on_host(&layer::upper(container)?).join(BLOCKER))

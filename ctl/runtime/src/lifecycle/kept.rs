@@ -36,6 +36,7 @@ impl KeptContainer {
     pub fn await_engine(&self) -> io::Result<()> {
         let units: &[&str] = match EngineKind::split(&self.id)?.0 {
             EngineKind::Docker => &["docker.service"],
+            EngineKind::Podman => &[],
             EngineKind::Incus => &["incus.service"],
             _ => &["lxc-net.service", "lxcfs.service"],
         };

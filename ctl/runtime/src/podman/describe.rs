@@ -96,6 +96,7 @@ impl Podman {
                 ports: container::ports(pod.as_ref().map_or(own, |pod| &pod.infra)),
                 input,
                 outputs: [output, errors],
+                is_ephemeral: json::is_set(own, "/HostConfig/AutoRemove"),
                 changes: text(own, "/GraphDriver/Data/UpperDir").into(),
                 pod: pod.as_ref().map(|pod| pod.name().to_owned()),
                 siblings,

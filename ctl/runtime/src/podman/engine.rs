@@ -11,9 +11,11 @@ use crate::container::engine::Placeholder;
 use crate::container::failures;
 use crate::container::fence;
 use crate::container::foreground::Foreground;
+use crate::container::image::is_kept;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::image::Storage;
 use crate::container::json::text;
 use crate::container::networks::Networks;
 use crate::container::networks::Provided;
@@ -23,6 +25,7 @@ use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::podman::cli::Podman;
 use crate::podman::container;
+use crate::podman::kept;
 use crate::podman::networks::PodmanNetworks;
 use crate::podman::rootless;
 use crate::podman::unit;
@@ -102,11 +105,17 @@ impl Engine for Podman {
     }
 
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
+        if one.storage == Storage::Kept {
+            return kept::obstacle(one);
+        }
         self.lacks(one)
             .map(|(what, object)| Found::new(what, object))
     }
 
     fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>> {
+        if own.image.storage == Storage::Kept {
+            return kept::export(&own.image.id, directory);
+        }
         self.export_archive(&own.image.id, own.image.pod.as_deref(), directory)
     }
 
@@ -117,6 +126,9 @@ impl Engine for Podman {
         _: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
+        if one.storage == Storage::Kept {
+            return kept::start_placeholder(one, parts.archive, workspace);
+        }
         if self.user.is_none() {
             container::load_profile(&one.image, parts.archive)?;
         }
@@ -172,9 +184,13 @@ impl Engine for Podman {
 
     fn revive(&self, id: &str, policy: &str) -> io::Result<()> {
         match policy {
-            "always" if self.restarts_at_boot() => self.run(&["container", "start", id]).map(drop),
+            "always" if self.restarts_at_boot() => self.start(id),
             _ => Ok(()),
         }
+    }
+
+    fn start(&self, id: &str) -> io::Result<()> {
+        self.run(&["container", "start", id]).map(drop)
     }
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
@@ -232,6 +248,9 @@ impl Engine for Podman {
     }
 
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        if is_kept(owned) {
+            return Ok(Data::default());
+        }
         let inspected = self.inspect_if_known(id, "json")?;
         let inspected: Vec<Value> = serde_json::from_str(inspected.as_deref().unwrap_or("[]"))?;
         let names = inspected
@@ -259,7 +278,10 @@ impl Engine for Podman {
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
-        self.try_remove(id, volumes)
+        match is_kept(volumes) {
+            true => kept::stop(id),
+            false => self.try_remove(id, volumes),
+        }
     }
 }
 

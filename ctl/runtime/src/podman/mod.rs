@@ -13,6 +13,7 @@ pub mod container;
 mod describe;
 pub(crate) mod engine;
 mod foreground;
+mod kept;
 mod networks;
 pub mod pod;
 pub(crate) mod rootless;

@@ -47,7 +47,11 @@ pub(crate) struct RuntimeShim {
 impl RuntimeShim {
     /// Creates the files in `workspace`. `has_ports` lets podman reserve the container's ports, which it cannot do for an address
     /// that only arrives with the container.
-    fn within(workspace: &Workspace, podman: Podman, has_ports: bool) -> io::Result<Self> {
+    pub(super) fn within(
+        workspace: &Workspace,
+        podman: Podman,
+        has_ports: bool,
+    ) -> io::Result<Self> {
         let directory = match podman.user {
             Some(_) => workspace.public()?,
             None => workspace.path(),
@@ -78,7 +82,7 @@ impl RuntimeShim {
     }
 
     /// Returns the environment in which podman uses these runtimes.
-    fn variables(&self) -> [(&'static str, OsString); 2] {
+    pub(super) fn variables(&self) -> [(&'static str, OsString); 2] {
         [
             (OVERRIDE, self.directory.join("containers.conf").into()),
             ("PATH", wrapper::search_path(&self.directory).into()),
@@ -222,7 +226,7 @@ impl Podman {
     }
 
     /// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.
-    fn remove_leftovers(self, id: &str) {
+    pub(super) fn remove_leftovers(self, id: &str) {
         let Ok(place) = self.inspect_with(id, "{{.StaticDir}}") else {
             return;
         };

@@ -116,6 +116,7 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
             Storage::Layers => {
                 one.path == b"/" || is_copied_volume || one.path == b"/dev/shm" && is_its(one)
             }
+            Storage::Kept if !image.engine.is_system() => one.path == b"/dev/shm" && is_its(one),
             storage => one.path == b"/" && storage == Storage::Copied && !is_managed(items, b"/"),
         };
         let is_within_root = image.engine.is_system()
