@@ -8,7 +8,9 @@ use crate::policy::Allowance;
 use crate::survey::Survey;
 use pmig_core::obstacle::data::RECALL_REFUSED;
 use pmig_core::obstacle::destination::HOME_UNREACHABLE;
+use pmig_core::obstacle::source::FILE_VOLATILE;
 use pmig_host::found::Found;
+use pmig_image::homefs::HomefsImage;
 use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -25,6 +27,7 @@ use pmig_proto::Purpose;
 use pmig_proto::Target;
 use pmig_resources::data::resource::workload_among;
 use pmig_switchover::Workloads;
+use pmig_ties::tmp_archive;
 
 /// Has the agent at `address` connect to `port` of this host. The inner error is the peer's.
 pub fn probe(
@@ -93,7 +96,8 @@ pub(crate) fn check(agent: &Agent, plan: &Plan) -> Result<(), Failure> {
     })
 }
 
-/// Returns why this host would refuse the surveyed processes when it recalls them from the peer of `link`.
+/// Returns why this host would refuse the surveyed processes when it recalls them from the peer of `link`, and what they would
+/// miss here by then.
 pub(crate) fn obstacles(
     agent: &Agent,
     plan: &Plan,
@@ -121,6 +125,11 @@ pub(crate) fn obstacles(
     if let Some((workload, state)) = workload.zip(agent.machine.state_directory()) {
         let of_data = Workloads::new(state).check_return(&workload);
         found.extend(of_data.map_err(system_error("the way back of its data"))?);
+    }
+    let visitor = HomefsImage::among(&survey.records);
+    if let Some(image) = visitor.filter(|image| image.view.is_some() && image.home.is_none()) {
+        let lost = tmp_archive::unsaved(&image.user).map_err(system_error("its temporary files"))?;
+        found.extend(lost.iter().map(|path| Found::at(&FILE_VOLATILE, path, "")));
     }
     Ok(found.iter().map(Found::report).collect())
 }

@@ -23,7 +23,7 @@ pub mod agent;
 pub mod caller;
 pub mod homecoming;
 pub mod locks;
-mod tmp_archive;
+pub mod tmp_archive;
 
 pub mod calls;
 pub mod forwarding;

@@ -2,7 +2,8 @@
 //! Keeps through a reboot all that the users of suspended views own in /tmp and /dev/shm. A job may open any of it later.
 //!
 //! Each user's files are archived once, after the last server is suspended, and are back before the first resumes. `tar` runs
-//! with the user's rights, and nothing that exists is replaced.
+//! with the user's rights, and nothing that exists is replaced. /run/user is not kept: logind removes it with the user's last
+//! session, before the agent stops.
 
 use crate::record::Record;
 use crate::table::TieTable;
@@ -38,6 +39,18 @@ use std::process::Stdio;
 
 const TMP: &str = "/tmp";
 const SHM: &str = "/dev/shm";
+/// The entries of `/run/user/UID` that a user's manager, podman and the desktop make anew, up to their first dot.
+pub const OF_THE_SESSION: [&str; 9] = [
+    "bus",
+    "containers",
+    "crun",
+    "dbus-1",
+    "doc",
+    "gvfs",
+    "libpod",
+    "netns",
+    "systemd",
+];
 /// The extensions of a [`Request`], and of its archive before and after that is complete.
 const REQUEST: &str = "tmp-files";
 const PARTIAL: &str = "tar.new";
@@ -101,10 +114,48 @@ pub(super) fn save_all(table: &TieTable) {
             }
         });
     }
-    for_each_request(table, |request, _| {
-        let other = (!request.is_shm).then(|| format!("/run/user/{}", request.user.uid));
-        request.require_none_left(request.directory(), other.as_deref())
+    // A job may have created these since its admission.
+    for_each_request(table, |request, _| match request.is_shm {
+        true => Ok(()),
+        false => unsaved(&request.user)?.first().map_or(Ok(()), |path| {
+            Err(io::Error::other(format!(
+                "some are not kept through a reboot, such as {}",
+                path.display()
+            )))
+        }),
     });
+}
+
+/// Returns a file of `user` from each place that a reboot empties and no archive covers.
+pub fn unsaved(user: &FileUser) -> io::Result<Vec<PathBuf>> {
+    let runtime = format!("/run/user/{}", user.uid);
+    unsaved_in(user, &[TMP, SHM].map(Path::new), Path::new(&runtime))
+}
+
+/// Looks below the directories of others in `archived`, and in all of `runtime` that is not the session's.
+fn unsaved_in(user: &FileUser, archived: &[&Path], runtime: &Path) -> io::Result<Vec<PathBuf>> {
+    let uid = user.uid;
+    let first = format!("-prune -o -type f -uid {uid} -size +0 -print -quit");
+    let below = format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {first} ;");
+    let session = OF_THE_SESSION.map(|name| format!("-path ./{name} -o -path ./{name}.*"));
+    let beside = format!("find . -xdev ( {} ) {first}", session.join(" -o "));
+    let searches = archived.iter().map(|directory| (*directory, &below));
+    let mut examples = Vec::new();
+    for (directory, words) in searches.chain([(runtime, &beside)]) {
+        if !directory.try_exists()? {
+            continue;
+        }
+        let found = command(user, directory, words).output()?;
+        // 1 says that some directories are gone, or closed to the user.
+        if !matches!(found.status.code(), Some(0 | 1)) {
+            let text = format!("cannot search {} ({})", directory.display(), found.status);
+            return Err(io::Error::other(text));
+        }
+        if let Some(path) = String::from_utf8_lossy(&found.stdout).lines().next() {
+            examples.push(directory.join(path.trim_start_matches("./")));
+        }
+    }
+    Ok(examples)
 }
 
 pub(super) fn restore_all(table: &TieTable) {
@@ -138,16 +189,11 @@ fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> i
     }
 }
 
-impl Request {
-    fn directory(&self) -> &'static Path {
-        Path::new(if self.is_shm { SHM } else { TMP })
-    }
-
-    /// Returns a command that runs as the user in `directory`.
-    fn command(&self, directory: &Path, words: &str) -> Command {
+    /// Returns a command that runs as `user` in `directory`.
+    fn command(user: &FileUser, directory: &Path, words: &str) -> Command {
         let FileUser {
             uid, gid, groups, ..
-        } = &self.user;
+        } = user;
         let mut command = Command::new("timeout");
         command
             .env_clear()
@@ -163,6 +209,11 @@ impl Request {
         }
         command.args(words.split(' ')).current_dir(directory);
         command
+    }
+
+impl Request {
+    fn directory(&self) -> &'static Path {
+        Path::new(if self.is_shm { SHM } else { TMP })
     }
 
     /// Returns the file that shows whether a boot has emptied `tmp`.
@@ -196,15 +247,13 @@ impl Request {
             .blocks_available()
             .saturating_mul(space.fragment_size())
             / 2;
-        let mut find = self
-            .command(
+        let mut find = command(&self.user, 
                 tmp,
                 &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
             )
             .stdout(Stdio::piped())
             .spawn()?;
-        let mut tar = self
-            .command(
+        let mut tar = command(&self.user, 
                 tmp,
                 &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
             )
@@ -224,34 +273,6 @@ impl Request {
             )));
         }
         Ok(archived.success())
-    }
-
-    /// Fails if the user has data below another's directory in `tmp`, or in the directory `other`.
-    fn require_none_left(&self, tmp: &Path, other: Option<&str>) -> io::Result<()> {
-        let uid = self.user.uid;
-        let first =
-            format!("-xdev -name systemd* -prune -o -type f -uid {uid} -size +0 -print -quit");
-        let mut examples = Vec::new();
-        let below = format!("{FIND} {uid} ) -prune -type d -exec find {{}} {first} ;");
-        let elsewhere = other.map(|other| format!("find {other} {first}"));
-        for words in [below].into_iter().chain(elsewhere) {
-            // Its status only tells that some directories are missing, or closed to the user.
-            let found = self.command(tmp, &words).output()?.stdout;
-            if let Some(path) = String::from_utf8_lossy(&found).lines().next() {
-                examples.push(
-                    tmp.join(path.trim_start_matches("./"))
-                        .display()
-                        .to_string(),
-                );
-            }
-        }
-        match examples.is_empty() {
-            true => Ok(()),
-            false => Err(io::Error::other(format!(
-                "some are not kept through a reboot, such as {}",
-                examples.join(" and ")
-            ))),
-        }
     }
 
     fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
@@ -294,7 +315,7 @@ impl Request {
         fchown(&from, Some(self.user.uid), None)?;
         let words =
             format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore --warning=no-timestamp");
-        let output = self.command(&pinned, &words).stdin(archive).output()?;
+        let output = command(&self.user, &pinned, &words).stdin(archive).output()?;
         let (status, messages) = (output.status, String::from_utf8_lossy(&output.stderr));
         let warning = messages.lines().next();
         if !status.success() {
@@ -394,7 +415,7 @@ mod tests {
         let words = format!("{TAR} --create --pax-option=SCHILY.xattr.user.{name}:=b file");
         fs::write(
             &archive,
-            request.command(old.path(), &words).output()?.stdout,
+            command(&request.user, old.path(), &words).output()?.stdout,
         )?;
         let error = request.restore(new.path(), &path).expect_err("a long name");
         assert!(error.to_string().contains(&name), "{error}");
@@ -404,15 +425,22 @@ mod tests {
     }
 
     #[test]
-    fn data_on_another_tmpfs_is_named() -> io::Result<()> {
-        let (tmp, other, state) = (tempdir()?, tempdir()?, tempdir()?);
+    fn only_the_users_own_data_in_the_runtime_directory_is_unsaved() -> io::Result<()> {
+        let (tmp, runtime) = (tempdir()?, tempdir()?);
+        let user = FileUser {
+            uid: geteuid().as_raw(),
+            ..FileUser::default()
+        };
+        let check = || unsaved_in(&user, &[tmp.path()], runtime.path());
         fs::write(tmp.path().join("kept"), "data")?;
-        let request = saved(tmp.path(), &state.path().join("request"))?;
-        let check = || request.require_none_left(tmp.path(), other.path().to_str());
-        check()?;
-        fs::write(other.path().join("lost"), "data")?;
-        let error = check().expect_err("a file is left");
-        assert!(error.to_string().ends_with("/lost"), "{error}");
+        fs::write(runtime.path().join("empty.lock"), "")?;
+        fs::create_dir(runtime.path().join("libpod"))?;
+        fs::write(runtime.path().join("libpod/pause.pid"), "7")?;
+        assert_eq!(check()?, [Path::new(""); 0]);
+        let lost = runtime.path().join("job/libpod");
+        fs::create_dir(runtime.path().join("job"))?;
+        fs::write(&lost, "data")?;
+        assert_eq!(check()?, [lost]);
         Ok(())
     }
 

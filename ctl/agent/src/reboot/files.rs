@@ -12,6 +12,7 @@ use pmig_runtime::systemd::restore::runtime_directories;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::stored;
+use pmig_ties::tmp_archive::OF_THE_SESSION;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -51,17 +52,6 @@ const OF_THE_HOST: [&str; 15] = [
     "udev",
     "user",
     "utmp",
-];
-/// The entries of `/run/user/UID` that a user's manager, podman and the desktop make anew.
-const OF_THE_SESSION: [&str; 8] = [
-    "containers",
-    "crun",
-    "dbus-1",
-    "doc",
-    "gvfs",
-    "libpod",
-    "netns",
-    "systemd",
 ];
 const KEEPS_ALL: [&str; 5] = [
     "--numeric-owner",
@@ -314,7 +304,7 @@ pub(super) fn archive(trees: &[Tree], directory: &Path) -> io::Result<(Vec<Archi
     ];
     for uid in &uids {
         let mut own = entries(format!("/run/user/{uid}").as_ref())?;
-        own.retain(|path| !OF_THE_SESSION.contains(&stem(path)) && stem(path) != "bus");
+        own.retain(|path| !OF_THE_SESSION.contains(&stem(path)));
         sets.push((Kind::User(*uid), own));
     }
     sets.retain(|(_, paths)| !paths.is_empty());

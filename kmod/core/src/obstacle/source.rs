@@ -175,6 +175,9 @@ obstacles! {
     VISIT_IMPOSSIBLE, Refusal, Source, "P6", "visit-impossible",
         "the home node cannot serve {object}",
         "let the process emigrate instead, with --copy-files or --home=never";
+    FILE_VOLATILE, Risk, Source, "P6", "file-volatile",
+        "the reboot would delete files of the job's user, such as {object}",
+        "move them to a disk or to the user's own directory in /tmp, or delete them";
     SERVED_LOCK, Refusal, Both, "F17", "served-lock",
         "the POSIX write lock on {object} would be free for a moment, since the home node has it on a network mount",
         "try again when the program has released it";
