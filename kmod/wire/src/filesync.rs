@@ -155,7 +155,7 @@ payload!(CopiedNode, CopiedNode, tail = true);
 
 wire_struct! {
     /// An open SQLite or TDB database. The tail is a `u32` PID and the `u64` address at which that process has stored the file's
-    /// device and inode number. Without a tail, the database stays writable only if it keeps its number.
+    /// device and inode number. Without a tail, the file must keep its number. It may then be any that a database has as a key.
     pub struct Database, size = 4 {
         /// ID of the [`crate::file::File`].
         pub file: U32,

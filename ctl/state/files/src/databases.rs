@@ -9,6 +9,10 @@
 //!
 //! TDB, Samba's database, opens no file that has the pair of an open one (`tdb_already_open()`, lib/tdb/common/open.c). Like hosts
 //! hand out like numbers, so a stale pair is often that of another database, and then every login fails.
+//!
+//! Samba also makes the pair of each file that a client has open the key of its share modes, leases and byte-range locks
+//! (`locking_key()`, source3/locking/share_mode_lock.c). The next client would look for another key, and see none of them. So an
+//! open file whose pair begins a key must keep that pair.
 
 use crate::database_memory::FileId;
 use crate::database_memory::Library;
@@ -19,6 +23,7 @@ use crate::held::HeldFile;
 use crate::identity;
 use crate::manifest::is_elsewhere;
 use crate::plan::Plan;
+use crate::tdb;
 use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
@@ -39,6 +44,7 @@ use pmig_sys::sync::lock;
 use pmig_vessels::syscall_list::List;
 use pmig_vessels::vessel::Vessel;
 use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
 use pmig_wire::filesync::Database;
 use pmig_wire::record::Kind;
 use std::cell::LazyCell;
@@ -242,10 +248,32 @@ fn candidates(
     Ok(all)
 }
 
-/// Finds where the processes remember their databases. Lists the writable ones for which that fails.
+/// Returns the open files whose pair begins a key in one of the TDB databases among `candidates`.
+fn keyed_files<'a>(
+    tree: &Tree,
+    candidates: impl Iterator<Item = &'a Candidate<'a>>,
+    mode: CaptureMode,
+) -> Result<Vec<Database>, CaptureError> {
+    let tdbs = candidates.filter(|file| file.format == Format::Database(Library::Tdb));
+    let (uses, mut keys) = (LazyCell::new(|| tree.uses()), HashSet::new());
+    for of in BTreeMap::from_iter(tdbs.map(|file| (id_of(file.of), file.of))).into_values() {
+        let Some((tid, fd)) = uses.descriptors(of.id()).first().map(|holder| holder.name()) else {
+            continue;
+        };
+        let read = || tdb::keys(&HeldFile::open(of, &procfs::path::fd(tid, fd))?.reopen()?);
+        let found = held::unless_closed(read(), mode).map_err(io(format!("read {}", of.display())))?;
+        keys.extend(found.into_iter().flatten());
+    }
+    let named = tree.files.iter().filter(|of| matches!(of.kind(), FileKind::Regular | FileKind::Directory));
+    let keyed = named.filter(|of| keys.remove(&id_of(of)));
+    Ok(keyed.map(|of| Database { file: of.id().into() }).collect())
+}
+
+/// Finds where the processes remember their databases. Lists the writable ones for which that fails, and the files that are keys.
 pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
-    let (mut stored, mut unproven) = (Vec::new(), Vec::new());
-    for (index, files) in candidates(tree, mode)? {
+    let (all, mut stored) = (candidates(tree, mode)?, Vec::new());
+    let mut unproven = keyed_files(tree, all.values().flat_map(BTreeMap::values), mode)?;
+    for (index, files) in all {
         let image = &tree.processes[index];
         let fds = files.iter().flat_map(|(id, file)| {
             let wanted = Wanted {
@@ -307,7 +335,7 @@ pub fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> 
     Ok(())
 }
 
-/// Refuses the databases that would have another pair on this host, which their processes cannot be told.
+/// Refuses the files that would have another pair on this host, which their processes cannot be told.
 pub fn check(tree: &Tree, plan: &Plan, is_checkpoint: bool, report: &mut Report) {
     let ids = tree.databases.iter().map(|database| database.file.get());
     for of in ids.filter_map(|id| tree.file(id)) {

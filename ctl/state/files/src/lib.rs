@@ -29,6 +29,7 @@ pub mod staging;
 pub mod stale_copies;
 pub mod stamp;
 pub mod stream;
+mod tdb;
 mod temporary_directories;
 pub mod temporary_files;
 pub mod trees;

@@ -200,11 +200,11 @@ obstacles! {
         "{object} has the same size and mtime on the destination, but is too large or too busy to compare",
         "compare the two with sha256sum, replace it with --copy-files=replace, or put it on a shared file system";
     SQLITE_DEVICE, Risk, Destination, "F2", "sqlite-device",
-        "the SQLite database {object} has another device number: a second connection of the job could corrupt it",
-        "restore the job where it was saved, unless it never opens the database twice at a time";
+        "{object} has another device number than SQLite or TDB remembers: a second user of it would not see the locks of the first",
+        "restore the job where it was saved, unless it never opens that file twice at a time";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
-        "{object} is an SQLite or TDB database whose inode number pmig cannot find in the memory of the program",
-        "migrate the program while the database is closed";
+        "SQLite or TDB remembers the inode number of {object} where pmig cannot change it",
+        "migrate the program while that file is closed; for Samba, `smbstatus` shows which client has it open";
     FILE_CHANGED, Refusal, Destination, "O5", "file-changed",
         "{object} cannot safely be put back to the checkpoint",
         "--keep-logs appends to a log as it is; --overwrite discards the changes, unless the file is in use";

@@ -159,6 +159,43 @@ fn a_tdb_opens_that_has_the_former_inode_number_of_an_open_one() -> io::Result<(
     Ok(())
 }
 
+#[test]
+#[ignore = "needs root"]
+fn an_open_file_that_is_a_key_of_a_tdb_must_keep_its_inode() -> io::Result<()> {
+    const TDB_VOLATILE: u32 = 256;
+    const TDB_MUTEX_LOCKING: u32 = 4096 | 1;
+    for flags in [0, TDB_VOLATILE, TDB_MUTEX_LOCKING] {
+        // A `TDB_DATA` is passed like its two fields.
+        let mut python = Python::start(&format!(
+            "from ctypes import *; import struct; tdb = CDLL('libtdb.so.1'); tdb.tdb_open.restype = c_void_p; \
+             tdb.tdb_runtime_check_for_robust_mutexes(); \
+             db = c_void_p(tdb.tdb_open(b'test.db', 10007, {flags}, os.O_RDWR | os.O_CREAT, 0o600)); \
+             status = os.fstat(os.open('shared', os.O_CREAT)); key = struct.pack('QQQ', status.st_dev, status.st_ino, 0); \
+             store = lambda key: tdb.tdb_store(db, key, c_size_t(len(key)), b'x', c_size_t(1), 0); \
+             assert not any(store(b'%30d' % n) for n in range(5000))"
+        ))?;
+        let shared = python.database.with_file_name("shared");
+        for (step, expected) in [
+            ("pass", ""),
+            ("assert not store(key)", "sqlite-inode"),
+            ("assert not tdb.tdb_delete(db, key, c_size_t(24))", ""),
+        ] {
+            assert_eq!(python.run(step)?, "ok");
+            let mut tree = python.survey()?;
+            let id = pmig_fixtures::add_file(&mut tree, FileKind::Regular, &shared, open::READ);
+            describe(&mut tree, CaptureMode::Frozen).expect("a capture");
+            assert_eq!(codes(&tree, false), "", "where it is");
+            let mut plan = Plan::default();
+            plan.judged.insert(id);
+            let mut report = Report::default();
+            check(&tree, &plan, false, &mut report);
+            let found: String = report.0.iter().map(|finding| finding.code).collect();
+            assert_eq!(found, expected, "{flags}: {step}");
+        }
+    }
+    Ok(())
+}
+
 const ENCRYPT: &str = "os.pwrite(3, os.urandom(4096), 0)";
 
 #[test]
