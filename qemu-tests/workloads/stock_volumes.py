@@ -347,6 +347,8 @@ def nothing_is_deleted_without_a_store():
     run(0, f"docker wait {remains}")
     code, text = ask("run", 0, "docker start box")
     assert code != 0 and "moved-by-pmig" in text, text
+    code, text = ask("run", 0, f"docker start {remains}")
+    assert code != 0 and "proc" in text, text
     assert run(0, f"for path in / /tmp /data; do docker cp {remains}:$path/file - | tar -xO; done") == "layeranonymousnamed"
     assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}}' " + remains) == "no"
     run(0, f"docker rm {remains}")

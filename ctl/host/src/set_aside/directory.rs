@@ -13,6 +13,8 @@ use nix::fcntl::RenameFlags;
 use nix::sys::stat::fstat;
 use nix::sys::stat::Mode;
 use nix::sys::statvfs::fstatvfs;
+use nix::unistd::unlinkat;
+use nix::unistd::UnlinkatFlags;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::mount;
@@ -118,6 +120,20 @@ impl Directory {
         renamed?;
         to.parent.sync_all()?;
         self.parent.sync_all().map(|()| true)
+    }
+
+    /// Puts an empty file at `name` in it, where it may have an empty directory. Nothing that has contents is replaced.
+    pub fn occupy(&self, name: &str) -> io::Result<()> {
+        let flags = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let own = openat(&self.parent, self.name(), flags | OFlag::O_DIRECTORY, Mode::empty())?;
+        match unlinkat(&own, name, UnlinkatFlags::RemoveDir) {
+            // An earlier call has been here.
+            Err(Errno::ENOTDIR) => return Ok(()),
+            Err(Errno::ENOENT) => {}
+            removed => removed?,
+        }
+        openat(&own, name, flags | OFlag::O_CREAT | OFlag::O_EXCL, Mode::empty())?;
+        File::from(own).sync_all()
     }
 
     /// Swaps it with `other`, which has the same parent.

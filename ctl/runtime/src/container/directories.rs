@@ -69,6 +69,16 @@ impl Data {
         }
     }
 
+    /// Makes every start of a stopped container fail, by whatever name: no runtime can mount /proc on a file.
+    pub(crate) fn block_start(&self, user: Option<u32>) -> io::Result<()> {
+        for layer in self.directories.iter().filter(|one| one.role == volumes::LAYER_ROLE) {
+            if let Some(found) = layer.open(user)? {
+                found.directory.occupy("proc").unless_gone()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the root file system `path` of a system container.
     pub(crate) fn system(name: &str, path: PathBuf, managed_ancestors: usize) -> Self {
         Self {
@@ -111,6 +121,21 @@ impl DataDirectory {
 mod tests {
     use super::*;
     use std::os::unix::fs::lchown;
+
+    #[test]
+    fn a_blocked_layer_has_no_directory_for_proc_and_keeps_its_files() -> io::Result<()> {
+        for directory in ["diff", "diff/proc"] {
+            let top = tempfile::tempdir()?;
+            let layer = top.path().join("diff");
+            std::fs::create_dir_all(top.path().join(directory))?;
+            std::fs::write(layer.join("file"), "kept")?;
+            let data = Data::layered("id", None, Some(layer.clone()), &[]);
+            data.block_start(None).and_then(|()| data.block_start(None))?;
+            assert!(layer.join("proc").is_file());
+            assert_eq!(std::fs::read(layer.join("file"))?, b"kept");
+        }
+        Ok(())
+    }
 
     #[test]
     #[ignore = "needs root"]

@@ -114,6 +114,11 @@ pub(crate) trait Engine {
         Ok(())
     }
 
+    /// Unmounts the root file system of a dead container, unless the engine does so by itself.
+    fn unmount(&self, _id: &str) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Starts a container that a reboot has left stopped because `policy` was off.
     fn revive(&self, _id: &str, _policy: &str) -> io::Result<()> {
         Ok(())

@@ -69,7 +69,7 @@ impl Removal {
         Ok(Some(removal))
     }
 
-    /// Removes a container whose processes are dead already. After an error it remains, without its restart policy and its name.
+    /// Removes a container whose processes are dead already. After an error it remains, unable to start and without its name.
     pub fn resume(entries: &Entries, store: Option<Store>) -> io::Result<()> {
         match (Self::begin(entries, store), &entries.left_container) {
             (Err(cause), Some((qualified, _))) => {
@@ -90,7 +90,8 @@ impl Removal {
             return Ok(());
         };
         let owner = self.kind.workload_name(&self.data.name);
-        self.data.directories.iter().try_for_each(|directory| {
+        // The layer is last, so that `disable` finds it after a failure.
+        self.data.directories.iter().rev().try_for_each(|directory| {
             let added = setns::outside(|| {
                 let found = directory.open(self.kind.user())?;
                 found.map_or(Ok(()), |candidate| {
@@ -124,11 +125,15 @@ impl Removal {
     }
 }
 
-/// Keeps a boot, and whatever knows its name, from starting what remains of the container `id`. Returns the `cause` of that.
+/// Keeps anything from starting what remains of the container `id`, or another of its name. Returns the `cause` of that.
 fn disable(kind: EngineKind, id: &str, fence: Option<&str>, cause: io::Error) -> io::Error {
     let engine = kind.engine();
+    // Compose finds it by its labels, and a pod by its ID.
+    let block = || engine.data(id, &[])?.block_start(kind.user());
     match engine
         .forbid_restart(id)
+        .and(engine.unmount(id))
+        .and(setns::outside(block))
         .and(fence::close_over(&*engine, fence, id))
     {
         Ok(()) => cause,

@@ -210,6 +210,10 @@ impl Engine for Podman {
             .map(drop)
     }
 
+    fn unmount(&self, id: &str) -> io::Result<()> {
+        self.run(&["container", "unmount", "--force", id]).map(drop)
+    }
+
     fn create_fence(&self, name: &str, image: &str) -> io::Result<()> {
         self.run(&[
             "create",

@@ -118,7 +118,7 @@ obstacles! {
         "nothing to do; `pmigctl set-aside` lists the files that this host keeps, and journal logs stay here";
     CONTAINER_REMAINS, Note, Source, "O19", "container-remains",
         "this host still has the stopped container or its volumes: {object}",
-        "do not start it; remove it with its engine when you no longer need its files";
+        "remove it with its engine when you no longer need its files";
     CONTAINER_STAYS, Risk, Source, "O19", "container-stays",
         "the stopped container {object} would stay here, and be created without its data there",
         "start or remove that container";
