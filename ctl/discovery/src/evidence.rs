@@ -68,7 +68,7 @@ impl<'a> Evidence<'a> {
         self.staying.iter().any(|process| process.uid == uid)
     }
 
-    /// Returns whether a file with this mtime has been written since the service began to start.
+    /// Returns whether a file's timestamp is from after the service began to start.
     pub(crate) fn is_recent(&self, mtime: i64) -> bool {
         let start_us = self.service.setting("InactiveExitTimestamp").parse::<i64>();
         start_us.is_ok_and(|start_us| start_us != 0 && mtime >= start_us / 1_000_000)
@@ -79,22 +79,22 @@ impl<'a> Evidence<'a> {
         name_of(directory).trim_start_matches('.') == self.service.prefix()
     }
 
-    /// Returns whether nothing speaks against its own code having written at `path`, which it may have computed.
-    pub(crate) fn may_have_written(&self, path: &Path) -> bool {
+    /// Returns whether it may have written to a disk.
+    pub(crate) fn has_written(&self) -> bool {
+        self.service.processes.iter().any(|process| process.has_written)
+    }
+
+    /// Returns whether nothing speaks against its own code using `path`, which it may have computed.
+    pub(crate) fn may_be_its(&self, path: &Path) -> bool {
         let is_anothers = |process: &Process| {
             let unit = process
                 .unit
                 .as_deref()
                 .and_then(|unit| unit.split(['@', '.']).next());
             unit.is_some_and(|unit| path.iter().any(|name| name == unit))
-                || process.written.iter().any(|file| file.starts_with(path))
+                || process.written.iter().chain(&process.program).any(|file| file.starts_with(path))
         };
         self.has_own_code
-            && self
-                .service
-                .processes
-                .iter()
-                .any(|process| process.has_written)
             && !self.staying.iter().any(is_anothers)
     }
 

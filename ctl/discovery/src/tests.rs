@@ -829,6 +829,29 @@ fn files_of_root_are_in_doubt_if_a_service_may_have_written_them() {
 
 #[test]
 #[ignore = "needs root"]
+fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
+    let mut host = Fixture::new();
+    host.install("web", "", "/var/www/ /var/www/html/ /var/lib/logrotate/");
+    host.create(0, "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/loaded/1 /data/idle/1");
+    let time = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+    for (path, atime) in [("/data/loaded/1", 101), ("/data/idle/1", 99)] {
+        let times = fs::FileTimes::new().set_modified(time(50)).set_accessed(time(atime));
+        let file = fs::File::open(host.place(path));
+        file.and_then(|file| file.set_times(times)).expect("times");
+    }
+    let started = [(STARTED.0, "100000000")];
+    host.start("packaged.service", &[0], &started).has_written = true;
+    assert_eq!(summary(&host.discover("packaged.service")), [""; 0]);
+    let own = host.start("own.service", &[0], &started);
+    (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
+    assert_eq!(
+        summary(&host.discover("own.service")),
+        ["Copied /data/loaded?", "Copied /root/out?", "Copied /var/www/html?"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn files_of_a_service_in_etc_and_usr_are_in_doubt() {
     let mut host = Fixture::new();
     let shipped = "/usr/share/blog/ /usr/share/blog/index /usr/lib/super/ /usr/lib/super/helper";

@@ -21,6 +21,7 @@ use pmig_host::workload::DataItem;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
+use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -61,6 +62,7 @@ struct DataFile {
     uid: u32,
     is_empty: bool,
     mtime: i64,
+    atime: i64,
 }
 
 impl DataFile {
@@ -70,6 +72,7 @@ impl DataFile {
             uid: inode.uid(),
             is_empty: inode.len() == 0,
             mtime: inode.mtime(),
+            atime: inode.atime(),
         }
     }
 }
@@ -223,19 +226,28 @@ impl Area {
             let is_named = |directory: &&Path| {
                 evidence.is_namesake(directory) && (is_recent || !self.is_packaged)
             };
-            // People write in their homes, and the operating system in the directories of packages.
             let people = host
                 .accounts
                 .iter()
                 .filter(|account| LOGIN_UIDS.contains(&account.uid));
-            let mut homes = people
+            let in_home = people
                 .map(|account| &*account.home)
-                .chain(["/home", "/root"].map(Path::new));
-            let is_unexplained = !self.is_packaged
-                && !homes.any(|home| path.starts_with(home))
-                && evidence.may_have_written(around.first().unwrap_or(&path));
+                .chain(["/home", "/root"].map(Path::new))
+                .find_map(|home| path.strip_prefix(home).ok());
+            // Each login writes hidden files in a home, and timers write in the directories of packages.
+            let is_hidden = |name: &OsStr| name.as_encoded_bytes().starts_with(b".");
+            let is_routine = in_home.is_some_and(|rest| rest.iter().any(is_hidden))
+                || self.is_packaged && !self.path.starts_with("/var/www");
+            let is_used = match is_recent {
+                true => evidence.has_written(),
+                // An earlier run has written it, and this one has loaded it. Even `relatime` records that first read.
+                false => evidence.is_recent(file.atime),
+            };
+            let is_unexplained = is_used
+                && !is_routine
+                && evidence.may_be_its(around.first().unwrap_or(&path));
             let is_written =
-                |path: &&Path| is_recent && (is_unexplained || evidence.is_compiled_in(path));
+                |path: &&Path| is_unexplained || is_recent && evidence.is_compiled_in(path);
             let named = around.iter().copied().find(is_named);
             let mut inner = around.first().copied().into_iter().chain([path]);
             return Ok(named
