@@ -343,7 +343,7 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
     contents = "runuser -u user -- cat /proc/$(pgrep -u user -x python3)/fd/3"
     until(SERVER, f"{contents} | grep -q kept")
     run(SERVER, "install -d -m 1777 /tmp/roots && runuser -u user -- sh -c 'echo closed >/tmp/roots/lost'")
-    assert "/tmp/roots/lost" in run(SERVER, "pmigctl drain --temporary --user user --to node3 --dry-run 2>&1; rm -r /tmp/roots")
+    assert "/tmp/roots/lost" in run(SERVER, "pmigctl drain --temporary --to node3 --dry-run -v 2>&1; rm -r /tmp/roots")
     run(SERVER, "runuser -u user -- sh -c 'echo closed | tee /dev/shm/unused >/tmp/unused && ln -f /tmp/unused /tmp/unused.link'")
 
     def is_readable(host: int) -> None:

@@ -128,7 +128,8 @@ pub(crate) fn obstacles(
     }
     let visitor = HomefsImage::among(&survey.records);
     if let Some(image) = visitor.filter(|image| image.view.is_some() && image.home.is_none()) {
-        let lost = tmp_archive::unsaved(&image.user).map_err(system_error("its temporary files"))?;
+        let lost =
+            tmp_archive::unsaved(&image.user).map_err(system_error("its temporary files"))?;
         found.extend(lost.iter().map(|path| Found::at(&FILE_VOLATILE, path, "")));
     }
     Ok(found.iter().map(Found::report).collect())

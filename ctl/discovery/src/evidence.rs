@@ -81,7 +81,10 @@ impl<'a> Evidence<'a> {
 
     /// Returns whether it may have written to a disk.
     pub(crate) fn has_written(&self) -> bool {
-        self.service.processes.iter().any(|process| process.has_written)
+        self.service
+            .processes
+            .iter()
+            .any(|process| process.has_written)
     }
 
     /// Returns whether nothing speaks against its own code using `path`, which it may have computed.
@@ -92,10 +95,13 @@ impl<'a> Evidence<'a> {
                 .as_deref()
                 .and_then(|unit| unit.split(['@', '.']).next());
             unit.is_some_and(|unit| path.iter().any(|name| name == unit))
-                || process.written.iter().chain(&process.program).any(|file| file.starts_with(path))
+                || process
+                    .written
+                    .iter()
+                    .chain(&process.program)
+                    .any(|file| file.starts_with(path))
         };
-        self.has_own_code
-            && !self.staying.iter().any(is_anothers)
+        self.has_own_code && !self.staying.iter().any(is_anothers)
     }
 
     /// Returns whether its programs contain `path`.

@@ -835,7 +835,9 @@ fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
     host.create(0, "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/loaded/1 /data/idle/1");
     let time = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
     for (path, atime) in [("/data/loaded/1", 101), ("/data/idle/1", 99)] {
-        let times = fs::FileTimes::new().set_modified(time(50)).set_accessed(time(atime));
+        let times = fs::FileTimes::new()
+            .set_modified(time(50))
+            .set_accessed(time(atime));
         let file = fs::File::open(host.place(path));
         file.and_then(|file| file.set_times(times)).expect("times");
     }
@@ -846,7 +848,11 @@ fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
     (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
     assert_eq!(
         summary(&host.discover("own.service")),
-        ["Copied /data/loaded?", "Copied /root/out?", "Copied /var/www/html?"]
+        [
+            "Copied /data/loaded?",
+            "Copied /root/out?",
+            "Copied /var/www/html?"
+        ]
     );
 }
 

@@ -243,9 +243,8 @@ impl Area {
                 // An earlier run has written it, and this one has loaded it. Even `relatime` records that first read.
                 false => evidence.is_recent(file.atime),
             };
-            let is_unexplained = is_used
-                && !is_routine
-                && evidence.may_be_its(around.first().unwrap_or(&path));
+            let is_unexplained =
+                is_used && !is_routine && evidence.may_be_its(around.first().unwrap_or(&path));
             let is_written =
                 |path: &&Path| is_unexplained || is_recent && evidence.is_compiled_in(path);
             let named = around.iter().copied().find(is_named);

@@ -136,7 +136,8 @@ pub fn unsaved(user: &FileUser) -> io::Result<Vec<PathBuf>> {
 fn unsaved_in(user: &FileUser, archived: &[&Path], runtime: &Path) -> io::Result<Vec<PathBuf>> {
     let uid = user.uid;
     let first = format!("-prune -o -type f -uid {uid} -size +0 -print -quit");
-    let below = format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {first} ;");
+    let below =
+        format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {first} ;");
     let session = OF_THE_SESSION.map(|name| format!("-path ./{name} -o -path ./{name}.*"));
     let beside = format!("find . -xdev ( {} ) {first}", session.join(" -o "));
     let searches = archived.iter().map(|directory| (*directory, &below));
@@ -189,27 +190,27 @@ fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> i
     }
 }
 
-    /// Returns a command that runs as `user` in `directory`.
-    fn command(user: &FileUser, directory: &Path, words: &str) -> Command {
-        let FileUser {
-            uid, gid, groups, ..
-        } = user;
-        let mut command = Command::new("timeout");
-        command
-            .env_clear()
-            .env("PATH", "/usr/bin:/bin")
-            .args(["--signal=KILL", TIMEOUT]);
-        if *uid != geteuid().as_raw() {
-            let groups = Vec::from_iter(groups.iter().chain([gid]).map(u32::to_string)).join(",");
-            command.arg("setpriv").args([
-                format!("--reuid={uid}"),
-                format!("--regid={gid}"),
-                format!("--groups={groups}"),
-            ]);
-        }
-        command.args(words.split(' ')).current_dir(directory);
-        command
+/// Returns a command that runs as `user` in `directory`.
+fn command(user: &FileUser, directory: &Path, words: &str) -> Command {
+    let FileUser {
+        uid, gid, groups, ..
+    } = user;
+    let mut command = Command::new("timeout");
+    command
+        .env_clear()
+        .env("PATH", "/usr/bin:/bin")
+        .args(["--signal=KILL", TIMEOUT]);
+    if *uid != geteuid().as_raw() {
+        let groups = Vec::from_iter(groups.iter().chain([gid]).map(u32::to_string)).join(",");
+        command.arg("setpriv").args([
+            format!("--reuid={uid}"),
+            format!("--regid={gid}"),
+            format!("--groups={groups}"),
+        ]);
     }
+    command.args(words.split(' ')).current_dir(directory);
+    command
+}
 
 impl Request {
     fn directory(&self) -> &'static Path {
@@ -247,19 +248,21 @@ impl Request {
             .blocks_available()
             .saturating_mul(space.fragment_size())
             / 2;
-        let mut find = command(&self.user, 
-                tmp,
-                &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
-            )
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let mut tar = command(&self.user, 
-                tmp,
-                &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
-            )
-            .stdin(find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)
-            .stdout(Stdio::piped())
-            .spawn()?;
+        let mut find = command(
+            &self.user,
+            tmp,
+            &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
+        )
+        .stdout(Stdio::piped())
+        .spawn()?;
+        let mut tar = command(
+            &self.user,
+            tmp,
+            &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
+        )
+        .stdin(find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)
+        .stdout(Stdio::piped())
+        .spawn()?;
         let output = tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let copied = io::copy(&mut output.take(limit), archive);
         let (listed, archived) = (find.wait()?, tar.wait()?);
@@ -315,7 +318,9 @@ impl Request {
         fchown(&from, Some(self.user.uid), None)?;
         let words =
             format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore --warning=no-timestamp");
-        let output = command(&self.user, &pinned, &words).stdin(archive).output()?;
+        let output = command(&self.user, &pinned, &words)
+            .stdin(archive)
+            .output()?;
         let (status, messages) = (output.status, String::from_utf8_lossy(&output.stderr));
         let warning = messages.lines().next();
         if !status.success() {
@@ -436,7 +441,7 @@ mod tests {
         fs::write(runtime.path().join("empty.lock"), "")?;
         fs::create_dir(runtime.path().join("libpod"))?;
         fs::write(runtime.path().join("libpod/pause.pid"), "7")?;
-        assert_eq!(check()?, [Path::new(""); 0]);
+        assert_eq!(check()?.first(), None);
         let lost = runtime.path().join("job/libpod");
         fs::create_dir(runtime.path().join("job"))?;
         fs::write(&lost, "data")?;

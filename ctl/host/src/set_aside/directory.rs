@@ -125,14 +125,24 @@ impl Directory {
     /// Puts an empty file at `name` in it, where it may have an empty directory. Nothing that has contents is replaced.
     pub fn occupy(&self, name: &str) -> io::Result<()> {
         let flags = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let own = openat(&self.parent, self.name(), flags | OFlag::O_DIRECTORY, Mode::empty())?;
+        let own = openat(
+            &self.parent,
+            self.name(),
+            flags | OFlag::O_DIRECTORY,
+            Mode::empty(),
+        )?;
         match unlinkat(&own, name, UnlinkatFlags::RemoveDir) {
             // An earlier call has been here.
             Err(Errno::ENOTDIR) => return Ok(()),
             Err(Errno::ENOENT) => {}
             removed => removed?,
         }
-        openat(&own, name, flags | OFlag::O_CREAT | OFlag::O_EXCL, Mode::empty())?;
+        openat(
+            &own,
+            name,
+            flags | OFlag::O_CREAT | OFlag::O_EXCL,
+            Mode::empty(),
+        )?;
         File::from(own).sync_all()
     }
 

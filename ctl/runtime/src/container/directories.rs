@@ -71,7 +71,11 @@ impl Data {
 
     /// Makes every start of a stopped container fail, by whatever name: no runtime can mount /proc on a file.
     pub(crate) fn block_start(&self, user: Option<u32>) -> io::Result<()> {
-        for layer in self.directories.iter().filter(|one| one.role == volumes::LAYER_ROLE) {
+        for layer in self
+            .directories
+            .iter()
+            .filter(|one| one.role == volumes::LAYER_ROLE)
+        {
             if let Some(found) = layer.open(user)? {
                 found.directory.occupy("proc").unless_gone()?;
             }
@@ -130,7 +134,8 @@ mod tests {
             std::fs::create_dir_all(top.path().join(directory))?;
             std::fs::write(layer.join("file"), "kept")?;
             let data = Data::layered("id", None, Some(layer.clone()), &[]);
-            data.block_start(None).and_then(|()| data.block_start(None))?;
+            data.block_start(None)
+                .and_then(|()| data.block_start(None))?;
             assert!(layer.join("proc").is_file());
             assert_eq!(std::fs::read(layer.join("file"))?, b"kept");
         }

@@ -91,20 +91,24 @@ impl Removal {
         };
         let owner = self.kind.workload_name(&self.data.name);
         // The layer is last, so that `disable` finds it after a failure.
-        self.data.directories.iter().rev().try_for_each(|directory| {
-            let added = setns::outside(|| {
-                let found = directory.open(self.kind.user())?;
-                found.map_or(Ok(()), |candidate| {
-                    store.add(&candidate, &owner, "migrated or checkpointed")
+        self.data
+            .directories
+            .iter()
+            .rev()
+            .try_for_each(|directory| {
+                let added = setns::outside(|| {
+                    let found = directory.open(self.kind.user())?;
+                    found.map_or(Ok(()), |candidate| {
+                        store.add(&candidate, &owner, "migrated or checkpointed")
+                    })
+                });
+                added.map_err(|error| {
+                    io::Error::other(format!(
+                        "cannot set aside {}: {error}",
+                        directory.path.display()
+                    ))
                 })
-            });
-            added.map_err(|error| {
-                io::Error::other(format!(
-                    "cannot set aside {}: {error}",
-                    directory.path.display()
-                ))
             })
-        })
     }
 
     /// Has the engine remove the container, whose processes are dead, unless it still has files. An error says what remains.
@@ -129,7 +133,7 @@ impl Removal {
 fn disable(kind: EngineKind, id: &str, fence: Option<&str>, cause: io::Error) -> io::Error {
     let engine = kind.engine();
     // Compose finds it by its labels, and a pod by its ID.
-    let block = || engine.data(id, &[])?.block_start(kind.user());
+    let block = || kind.engine().data(id, &[])?.block_start(kind.user());
     match engine
         .forbid_restart(id)
         .and(engine.unmount(id))

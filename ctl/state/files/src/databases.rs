@@ -257,16 +257,28 @@ fn keyed_files<'a>(
     let tdbs = candidates.filter(|file| file.format == Format::Database(Library::Tdb));
     let (uses, mut keys) = (LazyCell::new(|| tree.uses()), HashSet::new());
     for of in BTreeMap::from_iter(tdbs.map(|file| (id_of(file.of), file.of))).into_values() {
-        let Some((tid, fd)) = uses.descriptors(of.id()).first().map(|holder| holder.name()) else {
+        let Some((tid, fd)) = uses
+            .descriptors(of.id())
+            .first()
+            .map(|holder| holder.name())
+        else {
             continue;
         };
         let read = || tdb::keys(&HeldFile::open(of, &procfs::path::fd(tid, fd))?.reopen()?);
-        let found = held::unless_closed(read(), mode).map_err(io(format!("read {}", of.display())))?;
+        let found =
+            held::unless_closed(read(), mode).map_err(io(format!("read {}", of.display())))?;
         keys.extend(found.into_iter().flatten());
     }
-    let named = tree.files.iter().filter(|of| matches!(of.kind(), FileKind::Regular | FileKind::Directory));
+    let named = tree
+        .files
+        .iter()
+        .filter(|of| matches!(of.kind(), FileKind::Regular | FileKind::Directory));
     let keyed = named.filter(|of| keys.remove(&id_of(of)));
-    Ok(keyed.map(|of| Database { file: of.id().into() }).collect())
+    Ok(keyed
+        .map(|of| Database {
+            file: of.id().into(),
+        })
+        .collect())
 }
 
 /// Finds where the processes remember their databases. Lists the writable ones for which that fails, and the files that are keys.
