@@ -51,9 +51,16 @@ table inet filter {
         type filter hook input priority 0; policy drop
         ct state established,related accept
         iifname != eth0 accept
-        th dport { 22, 80, 6379, 6380, 7788 } accept
+        th dport { 22, 80, 6379, 6380, 7600, 7788 } accept
     }
 }
+"""
+LEDGER = """import socket, sqlite3
+database = sqlite3.connect("/var/tmp/ledger.db", autocommit=True)
+database.execute("create table entries (n)")
+client = socket.create_server(("", 7600)).accept()[0]
+while client.recv(99):
+    client.sendall(b":%d" % database.execute("insert into entries values (1)").lastrowid)
 """
 
 
@@ -190,6 +197,21 @@ def postfix(_spare: int, _: ExitStack) -> list[Check]:
         until(host, f"grep -q '{subject}' /var/mail/user")
 
     return [same_pid("postfix"), delivers]
+
+
+def supervised(_spare: int, stack: ExitStack) -> list[Check]:
+    """An application with SQLite, under supervisor."""
+    write(SERVER, "/srv/ledger.py", LEDGER)
+    write(SERVER, "/etc/supervisor/conf.d/ledger.conf", "[program:ledger]\ncommand=python3 /srv/ledger.py\nuser=www-data\n")
+    run(SERVER, "systemctl enable --now supervisor")
+    until(SERVER, "ss -Hltn sport 7600 | grep -q . && supervisorctl status ledger | grep RUNNING")
+    pid = run(SERVER, "supervisorctl pid ledger")
+
+    def is_supervised(host: int) -> None:
+        assert run(host, "supervisorctl pid ledger") == pid
+        assert run(host, "sqlite3 -readonly -cmd '.timeout 60000' /var/tmp/ledger.db 'pragma integrity_check'") == "ok"
+
+    return [same_pid("supervisor"), pushes(7600, stack), is_supervised]
 
 
 def published(_spare: int, stack: ExitStack) -> list[Check]:
@@ -395,6 +417,6 @@ main(
         "failures": failures,
         "podman": keeps_podman,
         "waits": waits,
-        "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, cron, tmux, outgoing, site], by_kexec, upgrade),
+        "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, supervised, cron, tmux, outgoing, site], by_kexec, upgrade),
     }
 )

@@ -7,7 +7,7 @@
 CENSUS_PACKAGES=(
 	apache2 at beanstalkd cron docker-registry dovecot-imapd etcd-client etcd-server influxdb influxdb-client knot
 	ldap-utils libfcgi-bin lighttpd mosquitto mosquitto-clients php-fpm php-mysql postfix prometheus prometheus-alertmanager
-	radicale rrdcached rrdtool samba slapd smbclient squid tftpd-hpa tomcat10 unbound vsftpd
+	radicale rrdcached rrdtool samba slapd smbclient squid supervisor tftpd-hpa tomcat10 unbound vsftpd
 )
 
 census_key() {

@@ -46,7 +46,7 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .timeout(2400),
         case(
-            "reboot_keeps_a_server: a site, PostgreSQL, Postfix, Compose, Incus, cron and tmux",
+            "reboot_keeps_a_server: a site, PostgreSQL, Postfix, supervisor, Compose, Incus, cron and tmux",
             "server",
         )
         .census_guest()

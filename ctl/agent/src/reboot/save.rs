@@ -526,3 +526,15 @@ pub(crate) fn detached(
     told.map(drop)
         .map_err(system_error("the outcome of the reboot"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_boot_counts_its_pids_in_the_longest_gap() {
+        assert_eq!(before_free_pids([300, 900].into(), 4900), 1900);
+        assert_eq!(before_free_pids([4000, 4800].into(), 4900), 1000);
+        assert_eq!(before_free_pids([100, 4100].into(), 4900), 1100);
+    }
+}

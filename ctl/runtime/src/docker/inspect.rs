@@ -133,6 +133,7 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             outputs: [output, errors],
             unit: None,
             is_attached: has_client(own, monitor)?,
+            is_ephemeral: json::is_set(own, "/HostConfig/AutoRemove"),
             changes: layer::mounted_upper(own)?,
             ..ContainerImage::default()
         },

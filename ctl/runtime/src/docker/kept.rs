@@ -27,13 +27,7 @@ fn blocker(container: &Value) -> io::Result<PathBuf> {
 
 /// Returns Docker's description of the running container.
 pub(super) fn export(id: &str) -> io::Result<Vec<u8>> {
-    let container = api::container(id)?;
-    match json::is_set(&container, "/HostConfig/AutoRemove") {
-        true => Err(io::Error::other(
-            "Docker would delete the files of a container with --rm",
-        )),
-        false => Ok(serde_json::to_vec(&container)?),
-    }
+    Ok(serde_json::to_vec(&api::container(id)?)?)
 }
 
 pub(super) fn obstacle(image: &ContainerImage) -> io::Result<Option<Found>> {
