@@ -581,7 +581,6 @@ fn text(value: &Variant<'_>) -> String {
 }
 
 /// Reads `NAME=VALUE` lines.
-#[cfg(test)]
 pub(crate) fn parse(text: &str) -> Properties {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs
