@@ -342,8 +342,6 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
     run(SERVER, f'systemd-run --scope runuser -u user -- env -C /home/user setsid --fork python3 -c "{job}" </dev/null &>/dev/null')
     contents = "runuser -u user -- cat /proc/$(pgrep -u user -x python3)/fd/3"
     until(SERVER, f"{contents} | grep -q kept")
-    run(SERVER, "install -d -m 1777 /tmp/roots && runuser -u user -- sh -c 'echo closed >/tmp/roots/lost'")
-    assert "/tmp/roots/lost" in run(SERVER, "pmigctl drain --temporary --to node3 --dry-run -v 2>&1; rm -r /tmp/roots")
     run(SERVER, "runuser -u user -- sh -c 'echo closed | tee /dev/shm/unused >/tmp/unused && ln -f /tmp/unused /tmp/unused.link'")
 
     def is_readable(host: int) -> None:
@@ -352,6 +350,14 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
         until(SERVER, "grep -qx closed /dev/shm/unused")
 
     return [is_readable]
+
+
+def unsaved_file(_spare: int, _: ExitStack) -> list[Check]:
+    """A file of a job's user that no archive would have."""
+    run(SERVER, "install -d -m 1777 /tmp/roots && runuser -u user -- sh -c 'echo closed >/tmp/roots/lost'")
+    plan = run(SERVER, "pmigctl --json drain --temporary --system --to node3 --dry-run; rm -r /tmp/roots")
+    assert "file-volatile" in plan and "/tmp/roots/lost" in plan, plan
+    return []
 
 
 def drain_server() -> None:
@@ -411,6 +417,6 @@ if __name__ == "__main__":
         {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding)}
         | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, incus, lxc, temporary_file)}
         | {"lxc_and_postgres": partial(maintain, [lxc, postgres])}
-        | {"jobs": partial(maintain, [tmux, temporary_file])}
+        | {"jobs": partial(maintain, [tmux, temporary_file, unsaved_file])}
         | {"whole_server": whole_server}
     )

@@ -200,7 +200,7 @@ obstacles! {
         "{object} has the same size and mtime on the destination, but is too large or too busy to compare",
         "compare the two with sha256sum, replace it with --copy-files=replace, or put it on a shared file system";
     SQLITE_DEVICE, Risk, Destination, "F2", "sqlite-device",
-        "{object} has another device number than SQLite or TDB remembers: a second user of it would not see the locks of the first",
+        "{object} has another device number than SQLite or TDB remembers, so a second open would miss its locks",
         "restore the job where it was saved, unless it never opens that file twice at a time";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
         "SQLite or TDB remembers the inode number of {object} where pmig cannot change it",
