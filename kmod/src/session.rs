@@ -27,6 +27,7 @@ use crate::kx::park::Park;
 use crate::kx::park::ParkState;
 use crate::kx::park::TaskRequest;
 use crate::kx::prelude::*;
+use crate::kx::table;
 use crate::kx::task::Task;
 use crate::kx::watch::Watch;
 use crate::resources::inet;
@@ -429,6 +430,9 @@ impl Session {
         inner.holds.reserve(1, GFP_KERNEL)?;
         let mut hold = Hold::new(addresses, ports)?;
         if self.role == Role::Destination {
+            if table::with_guard(|guard| !guard.is_empty()) {
+                hold.include_reboot();
+            }
             hold.close()?;
         }
         Ok(inner.holds.push(hold, GFP_KERNEL)?)

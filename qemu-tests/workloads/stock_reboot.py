@@ -37,12 +37,12 @@ Part = Callable[[int, ExitStack], list[Check]]
 
 # The runner is the guest's network manager.
 NETWORK = f"[Unit]\nAfter=network-pre.target\n[Service]\nExecStartPost=ip address replace {SERVICE_ADDRESS}/24 dev eth0\n"
-# The ICMP errors that quote a packet of TCP, and the resets of all but the agent.
+# The resets of all but the agent, and the ICMP errors that quote a packet of TCP. "Host unreachable" prompts a peer (RFC 6069).
 REFUSALS = f"""table ip refusals {{
     chain input {{
         type filter hook input priority 0
         ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} tcp sport != 7788 tcp flags rst counter
-        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} icmp type destination-unreachable @th,136,8 6 counter
+        ip saddr {{ {ADDRESS}, {SERVICE_ADDRESS} }} icmp type destination-unreachable icmp code != host-unreachable @th,136,8 6 counter
     }}
 }}"""
 FIREWALL = """flush ruleset
@@ -170,6 +170,9 @@ def outgoing(_spare: int, stack: ExitStack) -> list[Check]:
 
 def firewall(_spare: int, _: ExitStack) -> list[Check]:
     write(SERVER, "/etc/nftables.conf", FIREWALL)
+    # The runner mounts the modules of an older kernel too late.
+    load = "modprobe nft_ct || { mount /dev/vdc /usr/lib/modules/%v && modprobe nft_ct; }"
+    write(SERVER, "/etc/systemd/system/nftables.service.d/modules.conf", f"[Service]\nExecStartPre=/bin/sh -c '{load}'\n")
     run(SERVER, "systemctl enable --now nftables")
     return [lambda host: print(run(host, "nft list chain inet filter input | grep 'policy drop'"))]
 

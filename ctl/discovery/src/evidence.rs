@@ -74,6 +74,12 @@ impl<'a> Evidence<'a> {
         start_us.is_ok_and(|start_us| start_us != 0 && mtime >= start_us / 1_000_000)
     }
 
+    /// Returns whether it is from the service's first minutes. A later read is as likely that of a backup or a web server.
+    pub(crate) fn is_at_start(&self, atime: i64) -> bool {
+        const SECONDS: i64 = 300;
+        self.is_recent(atime) && !self.is_recent(atime.saturating_sub(SECONDS))
+    }
+
     /// Returns whether `directory` has the name of the unit.
     pub(crate) fn is_namesake(&self, directory: &Path) -> bool {
         name_of(directory).trim_start_matches('.') == self.service.prefix()

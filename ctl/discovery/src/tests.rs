@@ -832,9 +832,13 @@ fn files_of_root_are_in_doubt_if_a_service_may_have_written_them() {
 fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
     let mut host = Fixture::new();
     host.install("web", "", "/var/www/ /var/www/html/ /var/lib/logrotate/");
-    host.create(0, "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/loaded/1 /data/idle/1");
+    host.create(0, "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/loaded/1 /data/idle/1 /data/archived/1");
     let time = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
-    for (path, atime) in [("/data/loaded/1", 101), ("/data/idle/1", 99)] {
+    for (path, atime) in [
+        ("/data/loaded/1", 101),
+        ("/data/idle/1", 99),
+        ("/data/archived/1", 9000),
+    ] {
         let times = fs::FileTimes::new()
             .set_modified(time(50))
             .set_accessed(time(atime));

@@ -241,7 +241,7 @@ impl Area {
             let is_used = match is_recent {
                 true => evidence.has_written(),
                 // An earlier run has written it, and this one has loaded it. Even `relatime` records that first read.
-                false => evidence.is_recent(file.atime),
+                false => evidence.is_at_start(file.atime),
             };
             let is_unexplained =
                 is_used && !is_routine && evidence.may_be_its(around.first().unwrap_or(&path));

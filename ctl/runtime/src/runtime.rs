@@ -32,7 +32,12 @@ pub trait Runtime: Sync {
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure>;
 
     /// Returns what it would do on the source after they have left, and pmig cannot prevent.
-    fn obstacles(&self, _services: &[ServiceImage], _pids: &[u32]) -> Result<Vec<Found>, Failure> {
+    fn obstacles(
+        &self,
+        _services: &[ServiceImage],
+        _pids: &[u32],
+        _is_in_place: bool,
+    ) -> Result<Vec<Found>, Failure> {
         Ok(Vec::new())
     }
 

@@ -162,3 +162,40 @@ pub(super) struct Commit {
 }
 
 impl Stored for Commit {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn golden<T: Stored>(name: &str) -> T {
+        let directory =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released/golden-0.18.0/reboot");
+        T::load(&directory.join(name))
+            .expect("read")
+            .expect("a record")
+    }
+
+    #[test]
+    fn the_records_of_version_1_open() {
+        let (record, commit): (Record, Commit) = (golden(RECORDS[0]), golden(COMMITTED));
+        assert_eq!((record.ending, record.members.len()), (Ending::Kexec, 13));
+        let first = &record.members[0];
+        assert!(first.units().eq(["postgresql@17-main.service"]));
+        assert_eq!(record.checkpoint(first), path("2001266.pmig"));
+        let containers = record
+            .members
+            .iter()
+            .filter(|member| member.container.is_some());
+        let jobs = record.members.iter().filter(|member| member.is_job());
+        assert_eq!((containers.count(), jobs.count()), (4, 2));
+
+        let mut site = Ports::default();
+        site.insert(true, 80);
+        assert_eq!(commit.ports[2], (Some([10, 77, 0, 100].into()), site));
+        assert_eq!((commit.last_pid, commit.archives.len()), (2549882, 2));
+        assert_eq!(
+            commit.runtime["mariadb.service"],
+            [Path::new("/run/mysqld")]
+        );
+    }
+}

@@ -223,10 +223,11 @@ impl Resume<'_> {
         self.release();
         boot::start_lost(&self.record, outcome);
         // Their sessions are gone, and the end of the next one would stop a user's manager and remove his runtime files.
-        users
-            .into_iter()
-            .try_for_each(login::hold_session)
-            .map_err(system_error("a logind session"))?;
+        for uid in users {
+            if let Err(error) = login::hold_session(uid) {
+                tracing::error!(uid, %error, "a user's next logout removes his runtime files");
+            }
+        }
         for (name, restored) in &running {
             if let Err(failure) = await_memory(self.agent, restored.id, &restored.job) {
                 outcome.lose(name, cause_of(&failure));

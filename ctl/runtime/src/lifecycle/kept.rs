@@ -9,8 +9,10 @@ use crate::engines::Dispatch;
 use crate::systemd::boot;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -61,6 +63,8 @@ impl KeptContainer {
             workspace.keep();
             return Err(error);
         }
+        // An earlier call has failed.
+        fs::remove_dir_all(workspace).unless_gone()?;
         kind.engine().start(id)
     }
 }

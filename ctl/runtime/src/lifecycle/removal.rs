@@ -6,6 +6,7 @@
 
 use crate::container::directories::Data;
 use crate::container::fence;
+use crate::container::image::is_kept;
 use crate::container::image::EngineKind;
 use crate::container::networks;
 use crate::engines::Dispatch;
@@ -74,12 +75,8 @@ impl Removal {
         match (Self::begin(entries, store), &entries.left_container) {
             (Err(cause), Some((qualified, _))) => {
                 let (kind, id) = EngineKind::split(qualified)?;
-                Err(disable(
-                    kind,
-                    id,
-                    fence::split(&entries.volumes).0.as_deref(),
-                    cause,
-                ))
+                let (fence, owned) = fence::split(&entries.volumes);
+                Err(disable((kind, id), &owned, fence.as_deref(), cause))
             }
             (begun, _) => begun?.map_or(Ok(()), Self::finish),
         }
@@ -120,7 +117,12 @@ impl Removal {
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
         let removed = match removed {
             Ok(()) => fence::close(&*self.kind.engine(), self.fence.as_deref()),
-            Err(cause) => Err(disable(self.kind, &self.id, self.fence.as_deref(), cause)),
+            Err(cause) => Err(disable(
+                (self.kind, &self.id),
+                &self.owned,
+                self.fence.as_deref(),
+                cause,
+            )),
         };
         networks::release(self.kind.engine().networks(), &self.networks);
         removed.map_err(|error| {
@@ -130,7 +132,16 @@ impl Removal {
 }
 
 /// Keeps anything from starting what remains of the container `id`, or another of its name. Returns the `cause` of that.
-fn disable(kind: EngineKind, id: &str, fence: Option<&str>, cause: io::Error) -> io::Error {
+fn disable(
+    (kind, id): (EngineKind, &str),
+    owned: &[String],
+    fence: Option<&str>,
+    cause: io::Error,
+) -> io::Error {
+    // Its restore needs it as it is.
+    if is_kept(owned) {
+        return cause;
+    }
     let engine = kind.engine();
     // Compose finds it by its labels, and a pod by its ID.
     let block = || kind.engine().data(id, &[])?.block_start(kind.user());

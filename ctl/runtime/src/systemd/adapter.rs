@@ -105,8 +105,13 @@ impl Runtime for Systemd {
         Ok(())
     }
 
-    fn obstacles(&self, services: &[ServiceImage], pids: &[u32]) -> Result<Vec<Found>, Failure> {
-        with_one_connection(|| obstacles::obstacles(services, pids)).map_err(failed)
+    fn obstacles(
+        &self,
+        services: &[ServiceImage],
+        pids: &[u32],
+        is_in_place: bool,
+    ) -> Result<Vec<Found>, Failure> {
+        with_one_connection(|| obstacles::obstacles(services, pids, is_in_place)).map_err(failed)
     }
 
     fn check(

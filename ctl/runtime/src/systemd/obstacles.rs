@@ -44,7 +44,11 @@ use std::path::Path;
 const STARTERS: &str = "TriggeredBy,UpheldBy";
 
 /// Returns the obstacles of these services, and of the users' units whose main processes are among `pids` as jobs.
-pub(crate) fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Found>> {
+pub(crate) fn obstacles(
+    services: &[ServiceImage],
+    pids: &[u32],
+    is_in_place: bool,
+) -> io::Result<Vec<Found>> {
     let mut all = Vec::new();
     if !is_managed() {
         return Ok(all);
@@ -70,8 +74,19 @@ pub(crate) fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<V
         if transition(name)?.is_some_and(|doing| doing != "reloading") {
             all.push(Found::new(&SERVICE_BUSY, name));
         }
-        let states = immovable_state(service, &unit)?.into_iter();
-        all.extend(states.map(|state| Found::new(&SERVICE_STATE, format!("{name} ({state})"))));
+        let mut states = immovable_state(service, &unit)?;
+        // A reboot keeps those files.
+        if !is_in_place {
+            let stranded = runtime_directory::stranded_file(name)?;
+            states.extend(
+                stranded.map(|path| format!("{} in its runtime directory", path.display())),
+            );
+        }
+        all.extend(
+            states
+                .iter()
+                .map(|state| Found::new(&SERVICE_STATE, format!("{name} ({state})"))),
+        );
     }
     let mut of_users = BTreeMap::new();
     for pid in pids {
@@ -168,8 +183,7 @@ fn immovable_state(service: &ServiceImage, unit: &Properties) -> io::Result<Vec<
     all.extend(credentials::immovable(&service.name)?.map(|id| {
         format!("its credential {id}, which is encrypted, or differs from its file in /etc/credstore or LoadCredential=")
     }));
-    let stranded = runtime_directory::stranded_file(&service.name)?;
-    all.extend(stranded.map(|path| format!("{} in its runtime directory", path.display())));
+
     let ours = [INERT, STANDBY].concat();
     let overriding = service
         .unit

@@ -48,7 +48,11 @@ fn first_stranded(name: &str, unit: &Properties, root: &Path) -> io::Result<Opti
     let named = unit_name::split(name).1.trim_end_matches(".service");
     for directory in word(unit, PROPERTY).split_whitespace().chain([named]) {
         let directory = root.join(directory);
-        let entries = fs::read_dir(view::on_host(&directory)).unless_gone()?;
+        let entries = match fs::read_dir(view::on_host(&directory)).unless_gone() {
+            // A socket or a PID file has that name.
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
+            entries => entries?,
+        };
         for entry in entries.into_iter().flatten() {
             let entry = entry?;
             let path = directory.join(entry.file_name());
@@ -80,6 +84,8 @@ mod tests {
         fs::write(&file, "closed")?;
         let stranded = |name| first_stranded(name, &Properties::default(), root.path());
         assert_eq!(stranded("user@1000/sync.service")?, Some(file));
+        assert_eq!(stranded("user@1000/other.service")?, None);
+        fs::write(root.path().join("other"), "1234")?;
         assert_eq!(stranded("user@1000/other.service")?, None);
         Ok(())
     }

@@ -63,6 +63,12 @@ impl Hold {
         filter::synchronize();
     }
 
+    /// Adds a reboot to its [`Self::age`]. No clock has measured that, so it counts as the longest backoff of a peer.
+    pub(crate) fn include_reboot(&mut self) {
+        const TCP_RTO_MAX_NS: i64 = 120_000_000_000;
+        self.since = Some(time::monotonic().saturating_sub(TCP_RTO_MAX_NS));
+    }
+
     /// Starts blocking all packets, and collects the orphaned connections that still have unacknowledged data.
     pub(crate) fn close(&mut self) -> Result {
         self.block_all();

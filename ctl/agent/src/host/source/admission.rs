@@ -59,9 +59,15 @@ impl HostMachine {
                 pmig_state::admission::tree::judge(&tree, CaptureMode::Frozen, &mut all)
             }
             Ok(tree) => {
+                let is_in_place =
+                    pmig_image::data::workload(&tree).is_some_and(|own| own.is_in_place);
                 // Querying a supervisor takes too long while the processes are frozen.
                 for runtime in RUNTIMES {
-                    all.extend(runtime.obstacles(&tree.services, &members.host_pids)?);
+                    all.extend(runtime.obstacles(
+                        &tree.services,
+                        &members.host_pids,
+                        is_in_place,
+                    )?);
                 }
                 pmig_state::admission::tree::judge(&tree, CaptureMode::Running, &mut all);
             }

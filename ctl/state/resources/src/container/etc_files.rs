@@ -36,6 +36,8 @@ const HOST_RESOLVERS: [&str; 3] = [
     "/run/systemd/resolve/resolv.conf",
     "/run/NetworkManager/no-stub-resolv.conf",
 ];
+/// Where an administrator names other servers for all containers of a host.
+const ENGINE_SETTINGS: [&str; 2] = ["/etc/docker/daemon.json", "/etc/containers/containers.conf"];
 /// What they take if the host has only name servers on loopback.
 const FALLBACK_SERVERS: &str = "8.8.8.8 8.8.4.4 2001:4860:4860::8888 2001:4860:4860::8844";
 /// The container chooses their size, and may make them sparse.
@@ -223,24 +225,30 @@ fn settings(file: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Returns the values that an engine may take from this host's resolver, separated by spaces.
 fn host_resolver() -> io::Result<String> {
-    let files = setns::outside(|| {
-        let read = |path| {
+    let read = |paths: &[&str]| {
+        let each = paths.iter().map(|path| {
             fs::read(path)
                 .unless_unreadable()
                 .map(Option::unwrap_or_default)
-        };
-        HOST_RESOLVERS
-            .into_iter()
-            .map(read)
-            .collect::<io::Result<Vec<_>>>()
-    })?;
-    let text = String::from_utf8_lossy(&files.join(&b'\n')).into_owned();
+        });
+        Ok(
+            String::from_utf8_lossy(&each.collect::<io::Result<Vec<_>>>()?.join(&b'\n'))
+                .into_owned(),
+        )
+    };
+    let text = setns::outside(|| read(&HOST_RESOLVERS))?;
+    let of_engines = setns::outside(|| read(&ENGINE_SETTINGS))?;
     let mut values = Vec::from_iter(settings(&text).map(|(_, value)| value));
     let is_usable =
         |value: &&str| matches!(value.parse(), Ok(IpAddr::V4(server)) if !server.is_loopback());
     if !values.iter().any(is_usable) {
         values.push(FALLBACK_SERVERS);
     }
+    values.extend(
+        of_engines
+            .split('"')
+            .filter(|word| word.parse::<IpAddr>().is_ok()),
+    );
     Ok(values.join(" "))
 }
 

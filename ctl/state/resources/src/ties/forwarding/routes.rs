@@ -39,10 +39,19 @@ pub(super) fn set(port: SocketAddr, is_reachable: bool) -> io::Result<()> {
         IpAddr::V4(address) => (libc::AF_INET, address.octets().to_vec()),
         IpAddr::V6(address) => (libc::AF_INET6, address.octets().to_vec()),
     };
+    // No range includes the last port (`fib_rule_port_range_valid()`). Its rule has none, and so needs another priority: a
+    // deletion would match the rule of any port.
+    let (priority, range) = match port.port() {
+        u16::MAX => (2u32, Vec::new()),
+        number => (
+            1,
+            attribute(FRA_DPORT_RANGE, &number.to_ne_bytes().repeat(2)),
+        ),
+    };
     let attributes = [
-        attribute(FRA_PRIORITY, &1u32.to_ne_bytes()),
+        attribute(FRA_PRIORITY, &priority.to_ne_bytes()),
         attribute(FRA_DST, &address),
-        attribute(FRA_DPORT_RANGE, &port.port().to_ne_bytes().repeat(2)),
+        range,
     ];
     let message = match is_reachable {
         true => libc::RTM_NEWRULE,
