@@ -33,6 +33,7 @@ ADDRESS, CLIENT = "10.77.0.12", "10.77.0.11"
 DIRECTORY = "/var/lib/pmig/reboot"
 OUTPUT = "/var/tmp/reboot.out"
 JOBS = "pgrep -l -u user 'tmux|python3|bash' || true"
+WRITE_NOTES = "exec cache bash -c 'for place in / /data /dev/shm; do echo $place >$place/note; done'"
 Part = Callable[[int, ExitStack], list[Check]]
 
 # The runner is the guest's network manager.
@@ -219,14 +220,19 @@ def supervised(_spare: int, stack: ExitStack) -> list[Check]:
 
 def published(_spare: int, stack: ExitStack) -> list[Check]:
     """A container of the image of `compose`, behind Docker's NAT."""
-    run(SERVER, "docker run --detach --name cache --restart unless-stopped --publish 6380:6379 shop redis-server --protected-mode no --hz 1")
+    options = "--name cache --restart unless-stopped --publish 6380:6379 --volume data:/data"
+    run(SERVER, f"docker run --detach {options} shop redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
+    run(SERVER, f"docker {WRITE_NOTES}")
     until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
     run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
+    describe = "docker inspect --format '{{.Id}} {{.Created}} {{.NetworkSettings.Ports}} {{.HostConfig.RestartPolicy.Name}}' cache"
+    before = run(SERVER, describe)
 
-    def has_policy(host: int) -> None:
-        assert run(host, "docker inspect --format {{.HostConfig.RestartPolicy.Name}} cache") == "unless-stopped"
+    def is_same(host: int) -> None:
+        assert (now := run(host, describe)) == before, (before, now)
+        assert has_notes("docker", "/", "/data", "/dev/shm")
 
-    return [pushes(6380, stack), has_policy]
+    return [pushes(6380, stack), is_same]
 
 
 def podman(_spare: int, stack: ExitStack) -> list[Check]:
@@ -237,35 +243,35 @@ def podman(_spare: int, stack: ExitStack) -> list[Check]:
     run(SERVER, f"{start} --name idle box sleep infinity")
     options = "--name cache --restart always --publish 6380:6379 --volume data:/data"
     run(SERVER, f"{start} {options} box redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
-    run(SERVER, "podman exec cache bash -c 'for place in / /data /dev/shm; do echo $place >$place/note; done'")
+    run(SERVER, f"podman {WRITE_NOTES}")
     until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
     run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
     describe = "podman inspect --format '{{.Id}} {{.State.Status}} {{.State.StartedAt}} {{.NetworkSettings.IPAddress}} {{.HostConfig.RestartPolicy.Name}}' cache idle"
     before = run(SERVER, describe)
 
     def is_same(host: int) -> None:
-        assert run(host, describe) == before, before
-        assert podman_notes("/", "/data", "/dev/shm")
+        assert (now := run(host, describe)) == before, (before, now)
+        assert has_notes("podman", "/", "/data", "/dev/shm")
 
     return [pushes(6380, stack), is_same]
 
 
-def podman_notes(*places: str) -> bool:
-    return all(run(SERVER, f"podman exec cache bash -c 'echo $(<{place}/note)'") == place for place in places)
+def has_notes(engine: str, *places: str) -> bool:
+    return all(run(SERVER, f"{engine} exec cache bash -c 'echo $(<{place}/note)'") == place for place in places)
 
 
-def keeps_podman() -> None:
-    """After a second reboot, with a damaged checkpoint, the container runs anew with its files."""
-    keeps([podman], reboot)
+def keeps_container(engine: str, parts: list[Part], policy: str) -> None:
+    """After a second reboot, with a damaged checkpoint, `cache` runs anew with its files."""
+    keeps(parts, reboot)
     length = f"redis-cli -h {ADDRESS} -p 6380 llen numbers"
-    written, pid = run(0, length), run(SERVER, "podman inspect --format {{.State.Pid}} cache")
+    written, pid = run(0, length), run(SERVER, f"{engine} inspect --format {{{{.State.Pid}}}} cache")
     damage = f"dd if=/dev/urandom of={DIRECTORY}/{pid}.pmig bs=4k seek=1 count=1 conv=notrunc"
     write(SERVER, "/etc/systemd/system/pmig-guard.service.d/damage.conf", f"[Service]\nExecStartPre={damage}\n")
     outcome = reboot()
-    assert len(outcome["kept"]) == 1 and ["checkpoint-damaged" in lost["cause"] for lost in outcome["lost"]] == [True], (outcome, journal())
+    assert outcome["kept"] and ["checkpoint-damaged" in lost["cause"] for lost in outcome["lost"]] == [True], (outcome, journal())
     until(0, f"{length} | grep -x {written}")
-    assert podman_notes("/", "/data")
-    assert run(SERVER, "podman inspect --format {{.HostConfig.RestartPolicy.Name}} cache") == "always"
+    assert has_notes(engine, "/", "/data")
+    assert run(SERVER, f"{engine} inspect --format {{{{.HostConfig.RestartPolicy.Name}}}} cache") == policy
 
 
 def by_kexec() -> dict:
@@ -418,7 +424,8 @@ main(
         "one_service": partial(keeps, [redis], upgrade),
         "jobs": partial(keeps, [tmux, temporary_file, outgoing], from_tmux, by_kexec, by_systemctl),
         "failures": failures,
-        "podman": keeps_podman,
+        "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
+        "podman": partial(keeps_container, "podman", [podman], "always"),
         "waits": waits,
         "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, supervised, cron, tmux, outgoing, site], by_kexec, upgrade),
     }

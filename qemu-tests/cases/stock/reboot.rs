@@ -52,7 +52,8 @@ pub(super) fn cases() -> Vec<Case> {
         .census_guest()
         .memory_mib(2048)
         .timeout(3600),
-        case(
+        case("reboot_keeps_docker: Compose and a published port, also after a damaged checkpoint", "docker").timeout(2400),
+case(
             "reboot_keeps_podman: with its address and its files, also after a damaged checkpoint",
             "podman",
         )

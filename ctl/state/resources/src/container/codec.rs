@@ -95,19 +95,19 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
     Some(())
 }
 
-/// Leaves out what has its default, since an earlier release refuses an attribute that it does not know.
+/// Leaves out what has its default.
 fn attributes(one: &ContainerImage) -> Vec<String> {
     let escaped = |text: &String| serde_json::Value::from(text.as_str());
     let mut all = Vec::new();
     all.extend(
         (one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.label())),
     );
-    if one.engine.is_system() {
-        all.extend([
-            format!("directory {}", escaped(&one.id)),
-            format!("storage {}", one.storage.name()),
-        ]);
-    }
+    all.extend(
+        one.engine
+            .is_system()
+            .then(|| format!("directory {}", escaped(&one.id))),
+    );
+    all.extend((one.storage != Storage::Layers).then(|| format!("storage {}", one.storage.name())));
     all.extend(one.volumes.iter().map(|name| format!("volume {name}")));
     all.extend(one.ports.iter().map(|port| format!("port {port}")));
     all.extend(
