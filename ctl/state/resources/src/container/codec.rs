@@ -212,7 +212,8 @@ mod tests {
             path: b"/".to_vec(),
             from: Vec::new(),
         };
-        for volumes in [Vec::new(), vec!["data".to_owned(), "b".repeat(64)]] {
+        let named = vec!["data".to_owned(), "b".repeat(64)];
+        for (volumes, storage) in [(Vec::new(), Storage::Layers), (named, Storage::Kept)] {
             tree.mounts = vec![root.clone()];
             tree.container = Some(ContainerImage {
                 unit: Some("web@1.service".into()),
@@ -222,6 +223,7 @@ mod tests {
                 odd: Some("it is in a pod".to_owned()),
                 restart: "on-failure:3".to_owned(),
                 volumes,
+                storage,
                 ports: vec!["[::]:80".parse().expect("a port")],
                 outputs: [7, 8],
                 engine: EngineKind::Docker,
