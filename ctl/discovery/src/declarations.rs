@@ -38,6 +38,9 @@ pub(crate) struct Declaration {
     /// The commands that work only on the host where it runs, unless it has a maildrop.
     #[serde(default)]
     pub(crate) commands: Vec<String>,
+    /// Databases that name other files by their inode numbers.
+    #[serde(default)]
+    pub(crate) inode_keyed: Vec<PathBuf>,
 }
 
 impl Declaration {
@@ -59,6 +62,7 @@ fn parse(text: &str, file: &Path) -> io::Result<Vec<Declaration>> {
         let paths = service.data.iter().chain(&service.configuration);
         if let Some(path) = paths
             .chain(&service.maildrop)
+            .chain(&service.inode_keyed)
             .find(|path| path.is_relative())
         {
             return Err(invalid(&format!("{} is not absolute", path.display())));

@@ -1003,6 +1003,24 @@ fn logs_are_found_even_if_they_are_not_open() {
 
 #[test]
 #[ignore = "needs root"]
+fn samba_is_refused_once_it_keeps_attributes_in_a_database() {
+    let mut host = Fixture::new();
+    host.start("smbd.service", &[0], &[]);
+    let codes = |host: &Fixture| {
+        Vec::from_iter(
+            host.discover("smbd.service")
+                .found
+                .iter()
+                .map(|found| found.report().code),
+        )
+    };
+    assert_eq!(codes(&host), [""; 0]);
+    host.create(0, "/var/lib/samba/xattr.tdb");
+    assert_eq!(codes(&host), ["inode-keyed"]);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn apache_is_known_to_rewrite_its_pid_file() {
     let mut host = Fixture::new();
     for (unit, expected) in [("apache2.service", true), ("nginx.service", false)] {

@@ -16,6 +16,8 @@ use crate::service::Catalog;
 use crate::service::Service;
 use crate::surroundings::References;
 use crate::unclaimed;
+use pmig_core::obstacle::source::INODE_KEYED;
+use pmig_host::found::Found;
 use pmig_host::process::own_pid_of;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
@@ -98,9 +100,18 @@ pub(crate) fn service(
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = findings.packages;
     discovery.workload.logs = findings.logs;
-    let mut declarations = catalog.declarations.iter();
-    discovery.workload.rewrites_pid_file =
-        declarations.any(|entry| entry.rewrites_pid_file && entry.covers(unit));
+    for entry in catalog
+        .declarations
+        .iter()
+        .filter(|entry| entry.covers(unit))
+    {
+        discovery.workload.rewrites_pid_file |= entry.rewrites_pid_file;
+        for path in &entry.inode_keyed {
+            discovery
+                .found
+                .extend(host.lstat(path)?.map(|_| Found::at(&INODE_KEYED, path, "")));
+        }
+    }
     discovery.workload.pid_file = pid_file(host, &discovery.workload.items, processes)?;
     Ok(discovery)
 }

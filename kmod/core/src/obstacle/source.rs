@@ -80,6 +80,9 @@ obstacles! {
     DATA_UNCLAIMED, Risk, Source, "F2", "data-unclaimed",
         "{object} has too many files to be searched for data of the service, and would stay on this host",
         "take it along with --copy-dir, or name it with --leave-dir if the service has no data there";
+    INODE_KEYED, Risk, Source, "F2", "inode-keyed",
+        "{object} has the attributes of other files under their inode numbers, which a move changes",
+        "have the service keep them in the file system, as Samba does without xattr_tdb and acl_tdb; remove that file";
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
         "add --with-data, or keep that directory as it is until the restore";
