@@ -105,7 +105,7 @@ def keeps(parts: list[Part], *reboots: Callable[[], dict]) -> None:
         jobs = run(SERVER, JOBS)
         for step in reboots:
             outcome = step()
-            assert outcome["kept"] and not outcome["lost"], (outcome, journal())
+            assert outcome.get("kept") and not outcome["lost"], (outcome, journal())
             print(f"RESULT {len(outcome['kept'])} workloads, pause {outcome['pause_ms']} ms")
             shown(SERVER, "pmigctl status")
             for check in checks:
@@ -295,8 +295,11 @@ def from_tmux() -> dict:
 
 
 def by_systemctl() -> dict:
+    run(SERVER, "mkdir -p /var/log/journal && journalctl --flush")
     run(SERVER, "echo PMIG_REBOOT=yes >>/etc/default/pmig && systemctl start pmig-drain")
-    return reboot("systemctl reboot")
+    outcome = reboot("systemctl reboot")
+    assert outcome, run(SERVER, "journalctl --boot -1 --unit pmig-drain --unit pmig-agent --lines 40")
+    return outcome
 
 
 def refuses() -> None:
@@ -304,6 +307,8 @@ def refuses() -> None:
     run(SERVER, "systemd-run --unit monitor busctl monitor")
     until(SERVER, "ss -xp | grep -q busctl")
     pid, boot = main_pid(SERVER, "monitor"), run(SERVER, "cat /proc/sys/kernel/random/boot_id")
+    code, text = ask("run", SERVER, "pmigctl reboot --except monitr.service")
+    assert code != 0 and "no unit monitr.service" in text, text
     code, text = ask("run", SERVER, "pmigctl reboot")
     assert code == 4 and f"--except {pid}" in text, text
     plan = json.loads(run(SERVER, f"pmigctl --json reboot --dry-run --except {pid} 2>/dev/null"))
@@ -422,7 +427,7 @@ upgrade = partial(reboot, verb="upgrade-by")
 main(
     {
         "one_service": partial(keeps, [redis], upgrade),
-        "jobs": partial(keeps, [tmux, temporary_file, outgoing], from_tmux, by_kexec, by_systemctl),
+        "jobs": partial(keeps, [tmux, temporary_file, outgoing], by_systemctl, from_tmux, by_kexec),
         "failures": failures,
         "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
         "podman": partial(keeps_container, "podman", [podman], "always"),

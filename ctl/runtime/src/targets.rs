@@ -8,6 +8,7 @@ use crate::engines::Dispatch;
 use crate::podman::cli::Podman;
 use crate::podman::rootless;
 use crate::podman::unit;
+use crate::systemd::manager::is_shutting_down;
 use crate::systemd::manager::Manager;
 use crate::systemd::service;
 use nix::unistd::geteuid;
@@ -47,6 +48,20 @@ pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
         Target::Process(pid) => Ok(vec![*pid]),
         Target::Container(name) => Ok(find_init(name)?.into_iter().collect()),
         _ => process::selected(target),
+    }
+}
+
+/// Returns the [`roots`] of a target of `--except`. A misspelt unit is an error, unless a shutdown cannot wait for its correction.
+pub fn excepted(target: &Target) -> Result<Vec<u32>, Failure> {
+    let failed = pmig_proto::system_error("--except");
+    let pids = roots(target).map_err(&failed)?;
+    match pids.is_empty().then(|| no_processes(target)) {
+        Some(failure)
+            if !failure.obstacles.is_empty() && !is_shutting_down().map_err(&failed)? =>
+        {
+            Err(failure)
+        }
+        _ => Ok(pids),
     }
 }
 

@@ -92,6 +92,9 @@ pub(super) fn run(
         .map(|name| user(name))
         .collect();
     let excepted_users = excepted_users?;
+    for target in &arguments.except {
+        targets::excepted(target)?;
+    }
     let maintenance = Maintenance::of(&context::state_directory());
     let is_recallable = arguments.recallable || (geteuid().is_root() && maintenance.is_set());
     let host = LocalHost::new(context, arguments, is_recallable)?;

@@ -33,17 +33,23 @@ use pmig_sys::kexec;
 use serde::Serialize;
 use std::io;
 
-/// Without these the next boot would leave the services fenced.
-const BOOT_UNITS: [&str; 2] = ["pmig-guard.service", "pmig-resume.service"];
+/// Without these units of their targets the next boot would leave the services fenced.
+const BOOT_UNITS: [(&str, &str); 2] = [
+    ("sysinit.target", "pmig-guard.service"),
+    ("multi-user.target", "pmig-resume.service"),
+];
 /// How often the work is listed, if some of it ends or begins meanwhile.
 const ATTEMPTS: usize = 5;
 
 /// Fails unless this host is at rest, and its next boot can end the reboot.
 fn check_host(context: &Context, arguments: &RebootArgs) -> anyhow::Result<()> {
     let status = Client::connect(&context.socket)?.status()?;
-    for unit in BOOT_UNITS {
+    for (target, unit) in BOOT_UNITS {
+        // Not by `WantedBy`: a shutdown has unloaded the target.
         if !manager::is_init()
-            || word(&properties(Some(unit), "WantedBy")?, "WantedBy").is_empty()
+            || !word(&properties(Some(target), "Wants")?, "Wants")
+                .split(' ')
+                .any(|wanted| wanted == unit)
             || word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded"
         {
             anyhow::bail!(
@@ -91,7 +97,7 @@ fn boot_ms(skips_firmware: bool) -> anyhow::Result<u64> {
 fn find_work(arguments: &RebootArgs, dropped: &[String]) -> anyhow::Result<ServerWork> {
     let mut excepted = Vec::new();
     for target in &arguments.except {
-        excepted.extend(targets::roots(target)?);
+        excepted.extend(targets::excepted(target)?);
     }
     let mut all = work::find(&excepted, std::process::id()).context("cannot list the work")?;
     if let Some((pids, _)) = &arguments.drained {
