@@ -294,11 +294,19 @@ def from_tmux() -> dict:
     return outcome
 
 
-def by_systemctl() -> dict:
+def by_systemctl(settings: str = "PMIG_REBOOT=yes") -> dict:
     run(SERVER, "mkdir -p /var/log/journal && journalctl --flush")
-    run(SERVER, "echo PMIG_REBOOT=yes >>/etc/default/pmig && systemctl start pmig-drain")
+    run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl start pmig-drain")
     outcome = reboot("systemctl reboot")
     assert outcome, run(SERVER, "journalctl --boot -1 --unit pmig-drain --unit pmig-agent --lines 40")
+    return outcome
+
+
+def by_drain() -> dict:
+    """A host on its own, which saves what it would drain."""
+    run(SERVER, "rm -r /etc/pmig/trust && systemctl restart pmig-agent")
+    outcome = by_systemctl("PMIG_DRAIN_CHECKPOINT=/var/lib/pmig/drained PMIG_DRAIN_OPTIONS=--system")
+    assert run(SERVER, "ls -A /var/lib/pmig/drained") == ""
     return outcome
 
 
@@ -428,6 +436,7 @@ main(
     {
         "one_service": partial(keeps, [redis], upgrade),
         "jobs": partial(keeps, [tmux, temporary_file, outgoing], by_systemctl, from_tmux, by_kexec),
+        "drained": partial(keeps, [redis, outgoing], by_drain),
         "failures": failures,
         "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
         "podman": partial(keeps_container, "podman", [podman], "always"),

@@ -40,7 +40,8 @@ pub(super) fn cases() -> Vec<Case> {
             "reboot_keeps_jobs: from within tmux, by kexec, and by systemctl",
             "jobs",
         ),
-        case(
+        case("reboot_keeps_what_a_drain_saves: PMIG_DRAIN_CHECKPOINT, with connections", "drained"),
+case(
             "reboot_falls_back: resets, a full disk, damage and a missing module",
             "failures",
         )
