@@ -798,7 +798,6 @@ fn files_of_root_are_in_doubt_if_a_service_may_have_written_them() {
     assert_eq!(summary(&host.discover("plain.service")), [""; 0]);
     let doubted = |host: &Fixture| {
         let found = host.discover("super.service");
-        assert!(objects(&found, "data-unclaimed").is_empty());
         Vec::from_iter(
             summary(&found)
                 .into_iter()
@@ -857,6 +856,44 @@ fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
             "Copied /root/out?",
             "Copied /var/www/html?"
         ]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
+    let mut host = Fixture::new();
+    host.install("tool", "", "/var/lib/tool/");
+    host.create(0, "/root/.bashrc /root/.psql_history /root/.ssh/id /opt/app.tar.gz /var/lib/tool/state /srv/other/1");
+    host.start("other.service", &[0], &[]);
+    host.start("packaged.service", &[0], &[]);
+    host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());
+    assert_eq!(
+        objects(&host.discover("own.service"), "data-unclaimed"),
+        [""; 0]
+    );
+    // It has used none of them since its start.
+    host.create(
+        0,
+        "/root/.state /srv/monthly/a/1 /srv/monthly/b/1 /var/lib/misc/counter",
+    );
+    assert_eq!(
+        objects(&host.discover("own.service"), "data-unclaimed"),
+        [
+            "/root/.state (its user's)",
+            "/srv/monthly (its user's)",
+            "/var/lib/misc/counter (its user's)"
+        ]
+    );
+    assert_eq!(
+        objects(&host.discover("packaged.service"), "data-unclaimed"),
+        [""; 0]
+    );
+    host.overrides.added = paths("/srv/monthly /root/.state");
+    host.overrides.excluded = paths("/var/lib/misc/counter");
+    assert_eq!(
+        objects(&host.discover("own.service"), "data-unclaimed"),
+        [""; 0]
     );
 }
 

@@ -44,6 +44,14 @@ const SCRATCH: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Begins the directories of `PrivateTmp=`, which move with their service.
 const PRIVATE_TMP: &str = "systemd-private-";
 const REASON: &str = "its account has files there";
+/// What a login leaves in a home, besides the histories of interactive programs.
+#[rustfmt::skip]
+const OF_A_LOGIN: [&str; 12] = [
+    ".Xauthority", ".bash_logout", ".bashrc", ".cache", ".face", ".lesshst", ".profile", ".selected_editor", ".ssh",
+    ".sudo_as_admin_successful", ".viminfo", ".wget-hsts",
+];
+/// Marks the name of what an administrator has downloaded or packed, and left lying.
+const ARCHIVES: [&str; 5] = ["deb", "iso", "tar", "tgz", "zip"];
 
 /// An outermost directory or file that may be data.
 struct Area {
@@ -207,6 +215,28 @@ impl Area {
         file.ancestors().skip(1).take_while(is_free).collect()
     }
 
+    /// Returns the outermost free path of a `file` of root or of a person, unless something else accounts for that file.
+    ///
+    /// Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
+    fn unaccounted<'a>(
+        &self,
+        file: &'a DataFile,
+        evidence: &Evidence<'_>,
+        known: &[&Path],
+    ) -> Option<&'a Path> {
+        let around = self.around(&file.path, known);
+        let is_of_login = file.path.iter().filter_map(OsStr::to_str).any(|name| {
+            OF_A_LOGIN.contains(&name) || name.starts_with('.') && name.ends_with("_history")
+        });
+        let mut extensions = name_of(&file.path).split('.').skip(1);
+        let is_loose_archive =
+            around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
+        let is_of_package = self.is_packaged && !self.path.starts_with("/var/www");
+        let is_cleared = file.is_empty || is_of_login || is_loose_archive || is_of_package;
+        (!is_cleared && evidence.may_be_its(around.first().unwrap_or(&&*file.path)))
+            .then(|| around.last().copied().unwrap_or(&file.path))
+    }
+
     /// Returns the path to claim if `file`, which has one of the service's UIDs, is plausibly its data.
     fn claim<'a>(
         &self,
@@ -352,8 +382,8 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Claims in doubt the files outside the `known` paths that are plausibly a service's. An area that is too large is a risk
-/// only for code that no package has: a packaged daemon writes where its settings say.
+/// Claims in doubt the files outside the `known` paths that are plausibly a service's. Its user's other files, and an area that
+/// is too large, are a risk only for code that no package has: a packaged daemon writes where its settings say.
 pub(crate) fn of_service(
     host: &Host,
     evidence: &Evidence<'_>,
@@ -371,6 +401,7 @@ pub(crate) fn of_service(
     let mut areas = areas(host, lists, &reader, passes, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     for area in areas {
+        let mut unaccounted = BTreeSet::new();
         for file in &area.files {
             let is_candidate = (reader.uids.contains(&file.uid) || service.runs_as(file.uid))
                 && !evidence.holds(&file.path)
@@ -382,8 +413,16 @@ pub(crate) fn of_service(
                 let mut claim = Claim::new(path, Sign::Read, REASON);
                 claim.item.doubt = Some(format!("{REASON}, but no setting names it"));
                 claims.push(claim);
+            } else if !area.is_scratch && (file.uid == 0 || LOGIN_UIDS.contains(&file.uid)) {
+                unaccounted.extend(area.unaccounted(file, evidence, known));
             }
         }
+        unaccounted.retain(|path| !claims.iter().any(|claim| claim.item.covers(path)));
+        risks.extend(
+            unaccounted
+                .iter()
+                .map(|path| Found::at(&DATA_UNCLAIMED, path, "its user's")),
+        );
         if evidence.has_own_code
             && area.is_complete == Some(false)
             && host
@@ -393,7 +432,7 @@ pub(crate) fn of_service(
             risks.push(Found::at(
                 &DATA_UNCLAIMED,
                 &area.path,
-                "searched only in part",
+                "too large to search",
             ));
         }
     }

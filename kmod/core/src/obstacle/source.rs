@@ -78,7 +78,7 @@ obstacles! {
         "{object} is copied, unless the destination has the same",
         "nothing to do; with --leave-dir it gets the destination's own";
     DATA_UNCLAIMED, Risk, Source, "F2", "data-unclaimed",
-        "{object} has too many files to be searched for data of the service, and would stay on this host",
+        "{object} would stay on this host, and the service runs code that may use it",
         "take it along with --copy-dir, or name it with --leave-dir if the service has no data there";
     INODE_KEYED, Risk, Source, "F2", "inode-keyed",
         "{object} has the attributes of other files under their inode numbers, which a move changes",
