@@ -352,6 +352,22 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
     return [is_readable]
 
 
+def runtime_file(_spare: int, _: ExitStack) -> list[Check]:
+    """A file that appears in /run/user after the drain, before its user logs out."""
+    uid = run(SERVER, "id -u user")
+    run(SERVER, "loginctl enable-linger user")
+    until(SERVER, f"mountpoint /run/user/{uid}")
+    path, written = f"/run/user/{uid}/late/file", []
+
+    def is_kept(host: int) -> None:
+        if not written:
+            until(SERVER, "pgrep -x pmig-session")
+            written.append(run(SERVER, f"runuser -u user -- install -D /etc/hostname {path} && loginctl disable-linger user && cat {path}"))
+        until(SERVER, f"runuser -u user -- grep -qx {written[0]} {path}")
+
+    return [is_kept]
+
+
 def unsaved_file(_spare: int, _: ExitStack) -> list[Check]:
     """A file of a job's user that no archive would have."""
     run(SERVER, "install -d -m 1777 /tmp/roots && runuser -u user -- sh -c 'echo closed >/tmp/roots/lost'")
@@ -417,6 +433,6 @@ if __name__ == "__main__":
         {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding)}
         | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, incus, lxc, temporary_file)}
         | {"lxc_and_postgres": partial(maintain, [lxc, postgres])}
-        | {"jobs": partial(maintain, [tmux, temporary_file, unsaved_file])}
+        | {"jobs": partial(maintain, [tmux, temporary_file, runtime_file, unsaved_file])}
         | {"whole_server": whole_server}
     )

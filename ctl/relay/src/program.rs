@@ -60,6 +60,8 @@ pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
 pub const GUARD: &std::ffi::CStr = c"pmig-protect";
 /// The `comm` of the leader of a logind session.
 pub const SESSION: &std::ffi::CStr = c"pmig-session";
+/// `SYS_UID_MAX` by default. logind leaves the IPC objects of system users alone.
+pub const LAST_SYSTEM_UID: u32 = 999;
 /// What a homefs client serves.
 pub const FUSE_DEVICE: &str = "/dev/fuse";
 /// A client's mounts have this FUSE subtype, followed by its PID.

@@ -27,6 +27,7 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::spec::Origin;
 use pmig_resources::homefs::restore::NewClient;
+use pmig_runtime::systemd::login;
 use pmig_runtime::systemd::manager;
 use pmig_sys::process;
 use std::io;
@@ -99,12 +100,14 @@ pub fn add_server(
     migration: MigrationId,
     [pid, root]: [u32; 2],
 ) -> io::Result<()> {
+    let is_temporary = image.view.as_ref().is_some_and(|view| view.is_temporary);
     let end = End::FileServer {
         root,
         started_by: migration,
         peer: String::new(),
         is_view: image.view.is_some(),
-        is_temporary: image.view.as_ref().is_some_and(|view| view.is_temporary),
+        is_temporary,
+        held_user: is_temporary.then_some(image.user.uid),
         reclaimed: None,
     };
     insert(table, image.export, pid, end).map(drop)
@@ -261,6 +264,17 @@ pub(super) fn serve(
             None => return,
         };
     let (pidfd, mailbox) = (watch.as_fd(), mailbox.as_fd());
+    let hold_session = |uid| {
+        // logind opens none during a shutdown, whose order keeps the files until the agent has stopped.
+        if let Err(error) = login::hold_session(uid)
+            && !matches!(manager::is_shutting_down(), Ok(true))
+        {
+            table.report(
+                record,
+                &format!("its files in /run/user and /dev/shm end with its user's logout: {error}"),
+            );
+        }
+    };
     let report_losses = || {
         let mut signs = mailbox::Signs::default();
         signs.read(mailbox);
@@ -269,6 +283,14 @@ pub(super) fn serve(
         }
     };
     thread::scope(|scope| {
+        if let End::FileServer {
+            held_user: Some(uid),
+            ..
+        } = record.end
+        {
+            // The job's first request does not wait for logind.
+            scope.spawn(move || hold_session(uid));
+        }
         while !agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
             report_losses();
             let (connection, session) = match callers.recv_timeout(INTERVAL) {

@@ -82,6 +82,9 @@ pub(crate) enum End {
         is_view: bool,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_temporary: bool,
+        /// For a temporary one, the user whose temporary files must outlast his logout.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        held_user: Option<u32>,
         /// The last homecoming with locks, and the files that its thaw unlocks.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         reclaimed: Option<(MigrationId, Vec<ServerFile>)>,

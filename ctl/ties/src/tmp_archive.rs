@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps through a reboot all that the users of suspended views own in /tmp and /dev/shm. A job may open any of it later.
+//! Keeps through a reboot all that the users of suspended views own in /tmp, /dev/shm and /run/user. A job may open any of it later.
 //!
 //! Each user's files are archived once, after the last server is suspended, and are back before the first resumes. `tar` runs
-//! with the user's rights, and nothing that exists is replaced. /run/user is not kept: logind removes it with the user's last
-//! session, before the agent stops.
+//! with the user's rights, and nothing that exists is replaced. A session keeps logind from emptying the last two
+//! before the agent stops.
 
 use crate::record::Record;
 use crate::table::TieTable;
@@ -14,6 +14,7 @@ use nix::sys::statvfs::fstatvfs;
 use nix::unistd::geteuid;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
+use pmig_runtime::systemd::login;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
@@ -57,6 +58,8 @@ const PARTIAL: &str = "tar.new";
 const COMPLETE: &str = "tar";
 /// [`PARTIAL`] in release 0.8.0.
 const OLD_PARTIAL: &str = "partial";
+/// The flags of a user's [`Request`]s. Time and space may run out, and /tmp matters most.
+const DIRECTORIES: [(bool, bool); 3] = [(false, false), (true, false), (false, true)];
 /// Less than the agent's `TimeoutStopSec=`.
 const TIMEOUT: &str = "60s";
 
@@ -75,6 +78,9 @@ struct Request {
     /// Whether it is for [`SHM`].
     #[serde(default)]
     is_shm: bool,
+    /// Whether it is for the user's runtime directory.
+    #[serde(default)]
+    is_runtime: bool,
 }
 
 impl Stored for Request {
@@ -83,7 +89,7 @@ impl Stored for Request {
 
 /// Has [`save_all`] archive the files of `user`.
 pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io::Result<()> {
-    for is_shm in [false, true] {
+    for (is_shm, is_runtime) in DIRECTORIES {
         let id = MigrationId::random().map_err(io::Error::other)?;
         let request = Request {
             id,
@@ -91,6 +97,7 @@ pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io:
             migration: record.migration,
             pid: record.pid(),
             is_shm,
+            is_runtime,
         };
         if request.directory().try_exists()? {
             let path = table.directory().join(format!("{id}.{REQUEST}"));
@@ -101,52 +108,49 @@ pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io:
 }
 
 pub(super) fn save_all(table: &TieTable) {
-    // Time and space may run out, and /tmp matters more.
-    for is_shm in [false, true] {
+    for flags in DIRECTORIES {
         let mut users = HashSet::new();
         for_each_request(table, |request, path| {
-            if request.is_shm != is_shm {
+            if (request.is_shm, request.is_runtime) != flags {
                 return Ok(());
             }
             match users.insert(request.user.uid) {
-                true => request.save(request.directory(), path),
+                true => request.save(&request.directory(), path),
                 false => fs::remove_file(path),
             }
         });
     }
     // A job may have created these since its admission.
-    for_each_request(table, |request, _| match request.is_shm {
-        true => Ok(()),
-        false => unsaved(&request.user)?.first().map_or(Ok(()), |path| {
-            Err(io::Error::other(format!(
-                "some are not kept through a reboot, such as {}",
-                path.display()
-            )))
-        }),
+    for_each_request(table, |request, _| {
+        match request.is_shm || request.is_runtime {
+            true => Ok(()),
+            false => unsaved(&request.user)?.first().map_or(Ok(()), |path| {
+                Err(io::Error::other(format!(
+                    "some are not kept through a reboot, such as {}",
+                    path.display()
+                )))
+            }),
+        }
     });
 }
 
 /// Returns a file of `user` from each place that a reboot empties and no archive covers.
 pub fn unsaved(user: &FileUser) -> io::Result<Vec<PathBuf>> {
-    let runtime = format!("/run/user/{}", user.uid);
-    unsaved_in(user, &[TMP, SHM].map(Path::new), Path::new(&runtime))
+    unsaved_in(user, &[TMP, SHM].map(Path::new))
 }
 
-/// Looks below the directories of others in `archived`, and in all of `runtime` that is not the session's.
-fn unsaved_in(user: &FileUser, archived: &[&Path], runtime: &Path) -> io::Result<Vec<PathBuf>> {
+/// Looks below the directories of others in `archived`.
+fn unsaved_in(user: &FileUser, archived: &[&Path]) -> io::Result<Vec<PathBuf>> {
     let uid = user.uid;
     let first = format!("-prune -o -type f -uid {uid} -size +0 -print -quit");
-    let below =
+    let words =
         format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {first} ;");
-    let session = OF_THE_SESSION.map(|name| format!("-path ./{name} -o -path ./{name}.*"));
-    let beside = format!("find . -xdev ( {} ) {first}", session.join(" -o "));
-    let searches = archived.iter().map(|directory| (*directory, &below));
     let mut examples = Vec::new();
-    for (directory, words) in searches.chain([(runtime, &beside)]) {
+    for directory in archived {
         if !directory.try_exists()? {
             continue;
         }
-        let found = command(user, directory, words).output()?;
+        let found = command(user, directory, &words).output()?;
         // 1 says that some directories are gone, or closed to the user.
         if !matches!(found.status.code(), Some(0 | 1)) {
             let text = format!("cannot search {} ({})", directory.display(), found.status);
@@ -162,8 +166,12 @@ fn unsaved_in(user: &FileUser, archived: &[&Path], runtime: &Path) -> io::Result
 pub(super) fn restore_all(table: &TieTable) {
     for_each_request(table, |request, path| {
         // A later attempt would bring back files that the jobs have deleted since.
-        request
-            .restore(request.directory(), path)
+        let directory = match request.is_runtime {
+            true => login::make_runtime_directory(request.user.uid),
+            false => Ok(()),
+        };
+        directory
+            .and(request.restore(&request.directory(), path))
             .and(fs::remove_file(path))
     });
 }
@@ -213,8 +221,12 @@ fn command(user: &FileUser, directory: &Path, words: &str) -> Command {
 }
 
 impl Request {
-    fn directory(&self) -> &'static Path {
-        Path::new(if self.is_shm { SHM } else { TMP })
+    fn directory(&self) -> PathBuf {
+        match (self.is_shm, self.is_runtime) {
+            (true, _) => SHM.into(),
+            (_, true) => login::runtime_directory(self.user.uid),
+            _ => TMP.into(),
+        }
     }
 
     /// Returns the file that shows whether a boot has emptied `tmp`.
@@ -248,10 +260,14 @@ impl Request {
             .blocks_available()
             .saturating_mul(space.fragment_size())
             / 2;
+        let of_session = OF_THE_SESSION.iter().filter(|_| self.is_runtime);
+        let skipped = String::from_iter(
+            of_session.map(|name| format!(" -o -path ./{name} -o -path ./{name}.*")),
+        );
         let mut find = command(
             &self.user,
             tmp,
-            &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
+            &format!("{FIND} {}{skipped} ) -prune -o -print0", self.user.uid),
         )
         .stdout(Stdio::piped())
         .spawn()?;
@@ -366,6 +382,10 @@ mod tests {
     use tempfile::tempdir;
 
     fn saved(tmp: &Path, path: &Path) -> io::Result<Request> {
+        saved_as(false, tmp, path)
+    }
+
+    fn saved_as(is_runtime: bool, tmp: &Path, path: &Path) -> io::Result<Request> {
         let (id, user) = (
             MigrationId::HIDDEN,
             FileUser {
@@ -379,6 +399,7 @@ mod tests {
             migration: id,
             pid: 0,
             is_shm: false,
+            is_runtime,
         };
         request.save(tmp, path).map(|()| request)
     }
@@ -430,22 +451,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_users_own_data_in_the_runtime_directory_is_unsaved() -> io::Result<()> {
-        let (tmp, runtime) = (tempdir()?, tempdir()?);
-        let user = FileUser {
-            uid: geteuid().as_raw(),
-            ..FileUser::default()
-        };
-        let check = || unsaved_in(&user, &[tmp.path()], runtime.path());
-        fs::write(tmp.path().join("kept"), "data")?;
-        fs::write(runtime.path().join("empty.lock"), "")?;
-        fs::create_dir(runtime.path().join("libpod"))?;
-        fs::write(runtime.path().join("libpod/pause.pid"), "7")?;
-        assert_eq!(check()?.first(), None);
-        let lost = runtime.path().join("job/libpod");
-        fs::create_dir(runtime.path().join("job"))?;
-        fs::write(&lost, "data")?;
-        assert_eq!(check()?, [lost]);
+    fn a_runtime_directory_returns_without_what_the_session_makes_anew() -> io::Result<()> {
+        let (old, new, state) = (tempdir()?, tempdir()?, tempdir()?);
+        for name in ["libpod", "job", "job/libpod"] {
+            fs::create_dir(old.path().join(name))?;
+            fs::write(old.path().join(name).join("file"), name)?;
+        }
+        let path = state.path().join("request");
+        saved_as(true, old.path(), &path)?.restore(new.path(), &path)?;
+        assert_eq!(stored::entries(new.path())?, [new.path().join("job")]);
+        assert_eq!(fs::read(new.path().join("job/libpod/file"))?, b"job/libpod");
         Ok(())
     }
 

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps a user logged in while his restored processes run. When his last session ends, systemd-logind removes all his
-//! System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
+//! Keeps a user logged in while he has jobs without a session. When his last one ends, systemd-logind removes his runtime
+//! directory and all his System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
 
 use crate::container::account::Account;
+use crate::systemd::boot::await_start;
 use crate::systemd::manager::Manager;
 use crate::systemd::scope;
 use crate::systemd::service::is_managed;
@@ -10,6 +11,7 @@ use pmig_host::process::CGROUPS;
 use pmig_host::view;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
+use pmig_relay::program::LAST_SYSTEM_UID;
 use pmig_relay::setup::Setup;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
@@ -17,6 +19,7 @@ use pmig_sys::setns;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use zbus::Connection;
 use zbus::OwnedObjectPath;
@@ -27,8 +30,7 @@ use zbus::Variant;
 const SESSIONS: &str = "/run/systemd/sessions";
 /// Has a file for each user whose manager runs without a session.
 const LINGERING: &str = "/var/lib/systemd/linger";
-/// `SYS_UID_MAX` by default. logind leaves the objects of system users alone.
-const LAST_SYSTEM_UID: u32 = 999;
+
 /// Held while a session is opened, so that a user gets only one.
 static OPENING: Mutex<()> = Mutex::new(());
 
@@ -54,12 +56,29 @@ pub(crate) fn lingers(user: &Account) -> io::Result<bool> {
     Ok(lingers)
 }
 
-/// Opens a session for the user `uid`, if he has none.
+/// Opens a session for the user `uid`, if he has none. A system user has only a runtime directory to lose.
 pub fn hold_session(uid: u32) -> io::Result<()> {
-    if uid <= LAST_SYSTEM_UID || !is_managed() {
+    if !is_managed() {
         return Ok(());
     }
-    setns::outside(|| open(uid))
+    setns::outside(
+        || match uid > LAST_SYSTEM_UID || runtime_directory(uid).try_exists()? {
+            true => open(uid),
+            false => Ok(()),
+        },
+    )
+}
+
+/// Returns the `XDG_RUNTIME_DIR` of the user `uid`.
+pub fn runtime_directory(uid: u32) -> PathBuf {
+    format!("/run/user/{uid}").into()
+}
+
+/// Has logind make that directory as for a login, early in a boot too.
+pub fn make_runtime_directory(uid: u32) -> io::Result<()> {
+    await_start("systemd-logind.service")?;
+    setns::outside(|| open(uid))?;
+    await_start(&format!("user-runtime-dir@{uid}.service"))
 }
 
 fn has_session(uid: u32) -> io::Result<bool> {
@@ -105,13 +124,7 @@ async fn create_session(uid: u32) -> io::Result<()> {
     )
     .await
     .map_err(io::Error::other)?;
-    if !logind
-        .get_property("RemoveIPC")
-        .await
-        .map_err(io::Error::other)?
-    {
-        return Ok(());
-    }
+
     let leader = Spawned::new(program::SESSION)?;
     // logind refuses a leader that is in a session, as an agent may be.
     scope::adopt_relay(leader.pid)?;
