@@ -85,6 +85,8 @@ fn boot(cluster: &Cluster) -> Result<()> {
         "systemctl is-active work && [ -z \"$(ls -A /var/lib/pmig/drained)\" ]",
     )
     .with_context(told)?;
+    // This guest's next kernel has no module for modprobe, so they were saved one by one.
+    node.run_ok("pmigctl status | grep 'could not keep the work .* has no module'")?;
     logs.iter().try_for_each(|log| finish(node, log))
 }
 

@@ -4,7 +4,9 @@
 
 import json
 import shlex
+import smtplib
 import socket
+import subprocess
 import threading
 import time
 from collections.abc import Callable
@@ -15,12 +17,15 @@ from functools import partial
 from home_harness import HERE, ask, main, main_pid, pmigctl, run, until, write
 from stock_maintenance import (
     CLIENT_TIMEOUT,
+    PG_VERSION,
+    PSQL,
     REDIS,
     SERVER,
     SERVICE_ADDRESS,
     Check,
     compose,
     incus,
+    lxc,
     postgres,
     shown,
     site,
@@ -52,7 +57,7 @@ table inet filter {
         type filter hook input priority 0; policy drop
         ct state established,related accept
         iifname != eth0 accept
-        th dport { 22, 80, 6379, 6380, 7600, 7788 } accept
+        th dport { 22, 25, 80, 5432, 6379, 6380, 7600, 7788 } accept
     }
 }
 """
@@ -105,7 +110,7 @@ def keeps(parts: list[Part], *reboots: Callable[[], dict]) -> None:
         jobs = run(SERVER, JOBS)
         for step in reboots:
             outcome = step()
-            assert outcome.get("kept") and not outcome["lost"], (outcome, journal())
+            assert outcome.get("kept") and not outcome["lost"] and not outcome["faults"], (outcome, journal())
             print(f"RESULT {len(outcome['kept'])} workloads, pause {outcome['pause_ms']} ms")
             shown(SERVER, "pmigctl status")
             for check in checks:
@@ -192,13 +197,40 @@ def cron(_spare: int, _: ExitStack) -> list[Check]:
     return [same_pid("cron"), runs_on]
 
 
-def postfix(_spare: int, _: ExitStack) -> list[Check]:
-    run(SERVER, "systemctl enable --now postfix")
+def sql_client(_spare: int, stack: ExitStack) -> list[Check]:
+    """A client of `postgres` with one connection."""
+    settings = f"/etc/postgresql/{PG_VERSION}/main"
+    run(SERVER, f"echo 'host all all {CLIENT}/32 trust' >>{settings}/pg_hba.conf && pg_conftool set listen_addresses '*'")
+    run(SERVER, f"systemctl restart postgresql@{PG_VERSION}-main && {PSQL} 'create table remote ()'")
+    command = ["psql", "-Atq", "-v", "ON_ERROR_STOP=1", "-h", ADDRESS, "-U", "postgres"]
+    client = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+    def insert() -> int:
+        print("insert into remote default values; select count(*) from remote;", file=client.stdin, flush=True)
+        return int(client.stdout.readline())
+
+    is_served = stack.enter_context(steady_client(insert))
+    return [lambda _: is_served()]
+
+
+def postfix(_spare: int, stack: ExitStack) -> list[Check]:
+    run(SERVER, f"postconf inet_interfaces=all mynetworks={CLIENT} smtpd_peername_lookup=no && systemctl enable --now postfix")
+    until(SERVER, "ss -Hltn sport 25 | grep -q .")
+    run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
+    client, accepted = stack.enter_context(smtplib.SMTP(ADDRESS, local_hostname="node1", timeout=CLIENT_TIMEOUT)), []
+
+    def send() -> int:
+        accepted.append(client.sendmail("root@localhost", "root@localhost", "Subject: remote\r\n\r\n"))
+        return len(accepted)
+
+    is_served = stack.enter_context(steady_client(send))
 
     def delivers(host: int) -> None:
         subject = f"Subject: {time.monotonic_ns()}"
         run(host, f"echo '{subject}' | sendmail user")
         until(host, f"grep -q '{subject}' /var/mail/user")
+        is_served()
+        until(host, f"test $(cat /var/mail/* | grep -c '^Subject: remote') -ge {len(accepted)}")
 
     return [same_pid("postfix"), delivers]
 
@@ -218,21 +250,26 @@ def supervised(_spare: int, stack: ExitStack) -> list[Check]:
     return [same_pid("supervisor"), pushes(7600, stack), is_supervised]
 
 
-def published(_spare: int, stack: ExitStack) -> list[Check]:
-    """A container of the image of `compose`, behind Docker's NAT."""
-    options = "--name cache --restart unless-stopped --publish 6380:6379 --volume data:/data"
-    run(SERVER, f"docker run --detach {options} shop redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
-    run(SERVER, f"docker {WRITE_NOTES}")
+def cache(engine: str, start: str, image: str, policy: str, describe: str, stack: ExitStack) -> list[Check]:
+    """A container with redis behind its engine's NAT. `describe` are the arguments of an `inspect` whose output must not change."""
+    options = f"--name cache --restart {policy} --publish 6380:6379 --volume data:/data"
+    run(SERVER, f"{start} {options} {image} redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
+    run(SERVER, f"{engine} {WRITE_NOTES}")
     until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
     run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
-    describe = "docker inspect --format '{{.Id}} {{.Created}} {{.NetworkSettings.Ports}} {{.HostConfig.RestartPolicy.Name}}' cache"
-    before = run(SERVER, describe)
+    before = run(SERVER, f"{engine} inspect {describe}")
 
     def is_same(host: int) -> None:
-        assert (now := run(host, describe)) == before, (before, now)
-        assert has_notes("docker", "/", "/data", "/dev/shm")
+        assert (now := run(host, f"{engine} inspect {describe}")) == before, (before, now)
+        assert has_notes(engine, "/", "/data", "/dev/shm")
 
     return [pushes(6380, stack), is_same]
+
+
+def published(_spare: int, stack: ExitStack) -> list[Check]:
+    """A container of the image of `compose`."""
+    describe = "--format '{{.Id}} {{.Created}} {{.NetworkSettings.Ports}} {{.HostConfig.RestartPolicy.Name}}' cache"
+    return cache("docker", "docker run --detach", "shop", "unless-stopped", describe, stack)
 
 
 def podman(_spare: int, stack: ExitStack) -> list[Check]:
@@ -241,19 +278,8 @@ def podman(_spare: int, stack: ExitStack) -> list[Check]:
     run(SERVER, "systemctl unmask podman-restart && systemctl enable --now podman-restart && podman run --rm box sleep 0")
     start = "env -u INVOCATION_ID podman run --detach"
     run(SERVER, f"{start} --name idle box sleep infinity")
-    options = "--name cache --restart always --publish 6380:6379 --volume data:/data"
-    run(SERVER, f"{start} {options} box redis-server --protected-mode no --hz 1 --dir /data --appendonly yes")
-    run(SERVER, f"podman {WRITE_NOTES}")
-    until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
-    run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
-    describe = "podman inspect --format '{{.Id}} {{.State.Status}} {{.State.StartedAt}} {{.NetworkSettings.IPAddress}} {{.HostConfig.RestartPolicy.Name}}' cache idle"
-    before = run(SERVER, describe)
-
-    def is_same(host: int) -> None:
-        assert (now := run(host, describe)) == before, (before, now)
-        assert has_notes("podman", "/", "/data", "/dev/shm")
-
-    return [pushes(6380, stack), is_same]
+    describe = "--format '{{.Id}} {{.State.Status}} {{.State.StartedAt}} {{.NetworkSettings.IPAddress}} {{.HostConfig.RestartPolicy.Name}}' cache idle"
+    return cache("podman", start, "box", "always", describe, stack)
 
 
 def has_notes(engine: str, *places: str) -> bool:
@@ -275,13 +301,18 @@ def keeps_container(engine: str, parts: list[Part], policy: str) -> None:
 
 
 def by_kexec() -> dict:
-    release = run(SERVER, "uname -r")
+    """Goes to the newest kernel, although the guest's disks and command line remain those of the old one."""
+    old = run(SERVER, "uname -r")
+    release = run(SERVER, f"ls /usr/lib/modules | grep -vxF {old}")
     runner = "cp /run/pmig-runner runner && echo runner | busybox cpio -o -H newc"
     install = f"cp /mnt/vmlinuz /boot/vmlinuz-{release} && ({runner}) | cat /mnt/initramfs.cpio - >/boot/initrd.img-{release}"
-    run(SERVER, f"mount -t virtiofs shared /mnt && cd /var/tmp && {install} && umount /mnt")
+    run(SERVER, f"mount -t virtiofs shared /mnt && cd /var/tmp && {install} && cp /mnt/pmig.ko /boot && umount /mnt")
+    write(SERVER, "/etc/modprobe.d/pmig.conf", "install pmig insmod /boot/pmig.ko\n")
+    write(SERVER, "/etc/systemd/system/pmig-runner.service.d/modules.conf", f"[Service]\nExecStartPost=-umount /usr/lib/modules/{release}\n")
     outcome = reboot("pmigctl reboot --kexec")
+    assert run(SERVER, "uname -r") == release
     # The boot protocol's ID of the loader.
-    run(SERVER, "test $(($(cat /proc/sys/kernel/bootloader_type) >> 4)) = 13 && rm /boot/{vmlinuz,initrd.img}-*")
+    run(SERVER, "test $(($(cat /proc/sys/kernel/bootloader_type) >> 4)) = 13")
     return outcome
 
 
@@ -308,6 +339,32 @@ def by_drain() -> dict:
     outcome = by_systemctl("PMIG_DRAIN_CHECKPOINT=/var/lib/pmig/drained PMIG_DRAIN_OPTIONS=--system")
     assert run(SERVER, "ls -A /var/lib/pmig/drained") == ""
     return outcome
+
+
+def tells_of_shutdown() -> None:
+    """What a shutdown cannot keep is told after the boot, with and without other work."""
+    prepare()
+    for kept in ([], [f"{REDIS}.service"]):
+        run(SERVER, "systemd-run --unit monitor busctl monitor")
+        until(SERVER, "ss -xp | grep -q busctl")
+        outcome = by_systemctl()
+        assert outcome["kept"] == kept and ["busctl" in fault for fault in outcome["faults"]] == [True], outcome
+        assert outcome["faults"][0] in shown(SERVER, "pmigctl status") and "has not kept" in run(SERVER, "cat /run/motd.d/pmig")
+        start_redis()
+    assert not reboot("pmigctl reboot")["faults"]
+
+
+def changed_address() -> None:
+    """A service whose address is gone after the boot starts anew, with its data."""
+    prepare()
+    start_redis()
+    run(SERVER, "ip address add 10.77.0.99/24 dev eth0")
+    with socket.create_connection(("10.77.0.99", 6379), CLIENT_TIMEOUT) as client:
+        client.sendall(b"set note kept\r\n")
+        assert client.recv(99) == b"+OK\r\n"
+        outcome = reboot()
+    assert ["10.77.0.99" in lost["cause"] for lost in outcome["lost"]] == [True], (outcome, journal())
+    until(0, f"redis-cli -h {ADDRESS} get note | grep -x kept")
 
 
 def refuses() -> None:
@@ -431,6 +488,7 @@ def waits(*sizes: int) -> None:
         assert int(run(SERVER, "redis-cli dbsize")) == mib * 1024 + 1
 
 
+WHOLE_SERVER: list[Part] = [firewall, incus, compose, published, postgres, sql_client, postfix, supervised, cron, tmux, outgoing, site]
 upgrade = partial(reboot, verb="upgrade-by")
 main(
     {
@@ -438,9 +496,13 @@ main(
         "jobs": partial(keeps, [tmux, temporary_file, outgoing], by_systemctl, from_tmux, by_kexec),
         "drained": partial(keeps, [redis, outgoing], by_drain),
         "failures": failures,
+        "shutdown": tells_of_shutdown,
+        "changed_address": changed_address,
+        "lxc": partial(keeps, [lxc], reboot),
         "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
         "podman": partial(keeps_container, "podman", [podman], "always"),
         "waits": waits,
-        "server": partial(keeps, [firewall, incus, compose, published, postgres, postfix, supervised, cron, tmux, outgoing, site], by_kexec, upgrade),
+        "server": partial(keeps, WHOLE_SERVER, upgrade),
+        "server_by_kexec": partial(keeps, WHOLE_SERVER, by_kexec),
     }
 )

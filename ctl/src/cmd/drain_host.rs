@@ -282,8 +282,8 @@ impl<'a> LocalHost<'a> {
             )),
             risks: self.arguments.risks.clone(),
         };
-        if let Err(error) = reboot::run(self.context, &arguments, false) {
-            eprintln!("pmigctl: they are saved one by one, without their connections: {error:#}");
+        if !stayed.is_empty() && reboot::run(self.context, &arguments, false).is_err() {
+            eprintln!("pmigctl: the work is saved one by one instead");
         }
         let has_group = save::is_committed()?;
         for item in stayed {

@@ -17,6 +17,7 @@ use pmig_agent::api::reboot::RebootRequest;
 use pmig_agent::client::Client;
 use pmig_agent::cordon::Cordon;
 use pmig_agent::reboot::outcome::cause_of;
+use pmig_agent::reboot::outcome::tell_next_boot;
 use pmig_agent::reboot::save;
 use pmig_drain::work;
 use pmig_drain::work::ServerWork;
@@ -203,6 +204,15 @@ fn carry_out(
     }
 }
 
+/// Says in the shutdown's log, and after the next boot, that `what` is not kept.
+fn tell_of_shutdown(what: &str, cause: &str) {
+    let fault = format!("The shutdown could not keep {what} running with its connections: {cause}");
+    eprintln!("{fault}");
+    if let Err(error) = tell_next_boot(fault) {
+        eprintln!("pmigctl: the next boot will not tell of that: {error}");
+    }
+}
+
 /// Plans the reboot, and carries it out if all the work can be kept.
 fn plan_and_reboot(
     context: &Context,
@@ -225,7 +235,7 @@ fn plan_and_reboot(
         let mut must_repeat = |name: &str, failure: &Failure| {
             attempts += usize::from(!arguments.at_shutdown);
             if arguments.at_shutdown {
-                eprintln!("pmigctl: {name} is not kept: {}", cause_of(failure));
+                tell_of_shutdown(name, &cause_of(failure));
                 dropped.push(name.to_owned());
             }
             arguments.at_shutdown
@@ -274,8 +284,21 @@ fn plan_and_reboot(
     }
 }
 
-/// Reboots this host with its work. What arrived after that was listed would be lost, so nothing may arrive.
+/// Reboots this host with its work.
 pub(super) fn run(
+    context: &Context,
+    arguments: &RebootArgs,
+    verbose: bool,
+) -> anyhow::Result<ExitStatus> {
+    run_cordoned(context, arguments, verbose).inspect_err(|error| {
+        if arguments.at_shutdown {
+            tell_of_shutdown("the work", &format!("{error:#}"));
+        }
+    })
+}
+
+/// What arrived after the work was listed would be lost, so nothing may arrive.
+fn run_cordoned(
     context: &Context,
     arguments: &RebootArgs,
     verbose: bool,

@@ -13,16 +13,13 @@ fn case(name: &str, arguments: &str) -> Case {
     let script = format!("stock_reboot.py {arguments}");
     let body = move |cluster: &Cluster| {
         // What `--kexec` loads.
-        let boot = Rig::find()?
-            .products()
-            .join("kernels")
-            .join(STOCK_KERNEL)
-            .join("boot");
+        let rig = Rig::find()?;
         for (from, to) in [
-            ("image/vmlinuz", "vmlinuz"),
-            ("initramfs.cpio", "initramfs.cpio"),
+            (rig.kernel().to_owned(), "vmlinuz"),
+            (rig.initramfs(), "initramfs.cpio"),
+            (rig.products().join("pmig.ko"), "pmig.ko"),
         ] {
-            fs::copy(boot.join(from), cluster.shared().join(to))?;
+            fs::copy(from, cluster.shared().join(to))?;
         }
         play(cluster, &cluster.stock_servers()?, &script).map(drop)
     };
@@ -30,33 +27,47 @@ fn case(name: &str, arguments: &str) -> Case {
     case.kernels(&[STOCK_KERNEL]).spoils().timeout(1200)
 }
 
+fn server(name: &str, scenario: &str) -> Case {
+    let case = case(name, scenario).census_guest();
+    case.memory_mib(2048).timeout(3600)
+}
+
 pub(super) fn cases() -> Vec<Case> {
+    let keeps = |what: &str, scenario| case(&format!("reboot_keeps_{what}"), scenario);
     vec![
-        case(
-            "reboot_keeps_a_service: redis, with a client that stays connected",
+        keeps(
+            "a_service: redis, with a client that stays connected",
             "one_service",
         ),
-        case(
-            "reboot_keeps_jobs: from within tmux, by kexec, and by systemctl",
-            "jobs",
+        keeps("jobs: from within tmux, by kexec, and by systemctl", "jobs"),
+        keeps(
+            "what_a_drain_saves: PMIG_DRAIN_CHECKPOINT, with connections",
+            "drained",
         ),
-        case("reboot_keeps_what_a_drain_saves: PMIG_DRAIN_CHECKPOINT, with connections", "drained"),
-case(
-            "reboot_falls_back: resets, a full disk, damage and a missing module",
-            "failures",
+        keeps("lxc: a container that starts at boot", "lxc"),
+        keeps(
+            "docker: Compose and a published port, also after a damaged checkpoint",
+            "docker",
         )
         .timeout(2400),
-        case(
-            "reboot_keeps_a_server: a site, PostgreSQL, Postfix, supervisor, Compose, Incus, cron and tmux",
-            "server",
-        )
-        .census_guest()
-        .memory_mib(2048)
-        .timeout(3600),
-        case("reboot_keeps_docker: Compose and a published port, also after a damaged checkpoint", "docker").timeout(2400),
-case(
-            "reboot_keeps_podman: with its address and its files, also after a damaged checkpoint",
+        keeps(
+            "podman: with its address and its files, also after a damaged checkpoint",
             "podman",
+        )
+        .timeout(2400),
+        server(
+            "reboot_keeps_a_server: from 6.12 to 7.3 by firmware",
+            "server",
+        ),
+        server(
+            "reboot_keeps_a_server: from 6.12 to 7.3 by kexec",
+            "server_by_kexec",
+        ),
+        case("reboot_tells_what_a_shutdown_has_not_kept", "shutdown"),
+        case("reboot_falls_back: an address is gone", "changed_address"),
+        case(
+            "reboot_falls_back: resets, a full disk, damage and a missing module",
+            "failures",
         )
         .timeout(2400),
         case(

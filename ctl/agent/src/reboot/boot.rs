@@ -4,6 +4,7 @@
 
 use crate::reboot::files;
 use crate::reboot::files::Kind;
+use crate::reboot::outcome::publish_shutdown;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::record;
 use crate::reboot::record::Commit;
@@ -169,7 +170,9 @@ pub(super) fn start_lost(record: &Record, outcome: &mut Outcome) {
     let mut members = Vec::from_iter(record.members.iter().filter(|member| !member.is_job()));
     members.sort_by_key(|member| member.container.is_some());
     if let Err(error) = remove_stale_files(outcome) {
-        tracing::error!(%error, "services that start anew may find their old files in /run");
+        outcome.add_fault(format!(
+            "Services that have started anew may have found their old files in /run: {error}"
+        ));
     }
     for member in members {
         if let Some(lost) = outcome
@@ -269,6 +272,7 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
         .collect::<io::Result<()>>()?;
     record.remove()?;
     forget_fences(&record)?;
+    publish_shutdown()?;
     Ok(Some(outcome))
 }
 

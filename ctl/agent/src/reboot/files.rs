@@ -290,8 +290,9 @@ pub(super) fn archive(trees: &[Tree], directory: &Path) -> io::Result<(Vec<Archi
     let (mut claims, mut uids) = (Claims::new(), BTreeSet::new());
     for tree in trees {
         let evidence = Evidence::of(tree)?;
-        let name = data::workload(tree).map(|workload| workload.name.clone());
-        let own = claims.entry(name.unwrap_or_default()).or_default();
+        let workload =
+            data::workload(tree).ok_or_else(|| io::Error::other("a member has no workload"))?;
+        let own = claims.entry(workload.name.clone()).or_default();
         for directory in RUNTIME {
             own.extend(evidence.select(Path::new(directory))?);
         }

@@ -2,6 +2,7 @@
 
 //! What the last reboot has done with each workload, for `pmigctl status` and the login message.
 
+use pmig_host::stored_process::Process;
 use pmig_proto::Failure;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -19,6 +20,46 @@ use std::path::PathBuf;
 pub(super) const FILE: &str = "/run/pmig/reboot.json";
 /// pam_motd(8) shows the files of this directory.
 const MOTD: &str = "/run/motd.d/pmig";
+
+/// Has the [`Shutdown`] until the next boot has told of it.
+const SHUTDOWN: &str = "/var/lib/pmig/shutdown.json";
+
+/// What a shutdown could not keep, when nobody read its output.
+#[derive(Serialize, Deserialize)]
+struct Shutdown {
+    /// It identifies the boot.
+    writer: Process,
+    faults: Vec<String>,
+}
+
+impl Stored for Shutdown {}
+
+/// Adds a sentence to the [`Outcome::faults`] of the next boot.
+pub fn tell_next_boot(fault: String) -> io::Result<()> {
+    let earlier = Shutdown::load(Path::new(SHUTDOWN))?
+        .into_iter()
+        .flat_map(|own| own.faults);
+    let faults = earlier.chain([fault]).collect();
+    let writer = Process::of(std::process::id())?;
+    Shutdown { writer, faults }.store(Path::new(SHUTDOWN), Durability::Full)
+}
+
+/// Publishes what [`tell_next_boot`] has stored in an earlier boot.
+pub(super) fn publish_shutdown() -> io::Result<()> {
+    let Some(shutdown) = Shutdown::load(Path::new(SHUTDOWN))? else {
+        return Ok(());
+    };
+    if shutdown.writer.is_of_this_boot()? {
+        return Ok(());
+    }
+    let mut outcome = Outcome::read()?.unwrap_or_default();
+    shutdown
+        .faults
+        .into_iter()
+        .for_each(|fault| outcome.add_fault(fault));
+    outcome.publish()?;
+    stored::remove(Path::new(SHUTDOWN)).map(drop)
+}
 
 /// A workload that has not been restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +83,8 @@ pub struct Outcome {
     pub lost: Vec<Lost>,
     /// Why files of `/tmp`, `/dev/shm` or `/run` are missing.
     pub missing_files: Vec<String>,
+    /// A sentence for each other thing that has gone wrong.
+    pub faults: Vec<String>,
     /// The directory that has the archives of those, and the checkpoints of lost jobs.
     pub remains: Option<PathBuf>,
     /// From their freeze to their thaw.
@@ -60,7 +103,13 @@ impl Outcome {
 
     /// Returns whether nothing is lost.
     pub fn is_whole(&self) -> bool {
-        self.lost.is_empty() && self.missing_files.is_empty()
+        self.lost.is_empty() && self.missing_files.is_empty() && self.faults.is_empty()
+    }
+
+    pub(super) fn add_fault(&mut self, fault: String) {
+        if !self.faults.contains(&fault) {
+            self.faults.push(fault);
+        }
     }
 
     /// Notes that `name` has not been restored, unless that has an earlier cause.
@@ -87,7 +136,7 @@ impl Outcome {
         let text = match (&self.refusal, self.lost.len()) {
             (Some(_), _) => "pmig: this host has not rebooted".to_owned(),
             _ if self.is_whole() => return stored::remove(Path::new(MOTD)).map(drop),
-            (None, 0) => "pmig: the reboot has not kept all temporary files".to_owned(),
+            (None, 0) => "pmig: the reboot has not kept everything".to_owned(),
             (None, lost) => format!(
                 "pmig: the reboot has not kept {lost} of {} workloads",
                 lost + self.kept.len()
@@ -129,6 +178,9 @@ impl fmt::Display for Outcome {
                     }
                 }
             }
+        }
+        for fault in &self.faults {
+            writeln!(out, "{fault}")?;
         }
         for cause in &self.missing_files {
             let archives = self

@@ -225,7 +225,7 @@ impl Resume<'_> {
         // Their sessions are gone, and the end of the next one would stop a user's manager and remove his runtime files.
         for uid in users {
             if let Err(error) = login::hold_session(uid) {
-                tracing::error!(uid, %error, "a user's next logout removes his runtime files");
+                outcome.add_fault(format!("The next logout of UID {uid} removes the runtime files of that user's jobs: {error}"));
             }
         }
         for (name, restored) in &running {

@@ -437,8 +437,10 @@ pub fn recover() -> io::Result<()> {
     match Record::read()? {
         Some(record) if record.agent.is_of_this_boot()? => carry_on(&record).map(drop),
         Some(_) => Ok(()),
-        // It has died before it wrote the record.
-        None => fs::remove_dir_all(DIRECTORY).unless_gone().map(drop),
+        // There was no reboot, or the agent has died before it wrote the record.
+        None => fs::remove_dir_all(DIRECTORY)
+            .unless_gone()
+            .and_then(|_| outcome::publish_shutdown()),
     }
 }
 
