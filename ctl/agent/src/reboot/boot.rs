@@ -123,6 +123,15 @@ pub fn is_resumable() -> io::Result<bool> {
     Path::new(TOKEN).try_exists()
 }
 
+/// Returns whether [`start`] has left a policy to the next agent, which would also start that container.
+pub(super) fn owes_restart_policy() -> io::Result<bool> {
+    let all = stored::entries(Path::new(WORKSPACES))?;
+    Ok(all
+        .iter()
+        .filter_map(|path| path.file_name()?.to_str())
+        .any(|name| name.starts_with("reboot-")))
+}
+
 /// Starts a service or container with its own commands, unless it runs.
 fn start(member: &Kept) -> io::Result<()> {
     if let Some(container) = &member.container {

@@ -300,6 +300,10 @@ fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<Reboo
     if Path::new(DIRECTORY).try_exists().map_err(unwritable)? {
         return Err(busy());
     }
+    if boot::owes_restart_policy().map_err(unwritable)? {
+        let text = "the last reboot has left a container's restart policy off: run `systemctl restart pmig-agent`, which sets it";
+        return Err(Failure::new(FailureCode::Busy, text));
+    }
     // The module of an earlier release has no guard.
     Netlink.open()?.lift_guard()?;
     let shared = Shared::new(agent, request, cancel)?;
