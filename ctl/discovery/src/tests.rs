@@ -865,6 +865,9 @@ fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/");
     host.create(0, "/root/.bashrc /root/.psql_history /root/.ssh/id /opt/app.tar.gz /var/lib/tool/state /srv/other/1");
+    host.install("unlisted", "", "/usr/bin/unlisted");
+    host.create(DB, "/var/lib/db/");
+    host.create(0, "/var/lib/db/upgraded /var/lib/unlisted/state");
     host.start("other.service", &[0], &[]);
     host.start("packaged.service", &[0], &[]);
     host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());

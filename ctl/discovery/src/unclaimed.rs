@@ -220,21 +220,32 @@ impl Area {
     /// Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
     fn unaccounted<'a>(
         &self,
+        host: &Host,
         file: &'a DataFile,
         evidence: &Evidence<'_>,
         known: &[&Path],
-    ) -> Option<&'a Path> {
+    ) -> io::Result<Option<&'a Path>> {
         let around = self.around(&file.path, known);
+        let outermost = around.last().copied().unwrap_or(&file.path);
         let is_of_login = file.path.iter().filter_map(OsStr::to_str).any(|name| {
             OF_A_LOGIN.contains(&name) || name.starts_with('.') && name.ends_with("_history")
         });
         let mut extensions = name_of(&file.path).split('.').skip(1);
         let is_loose_archive =
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
-        let is_of_package = self.is_packaged && !self.path.starts_with("/var/www");
+        // Its scripts may have made a directory that it does not list.
+        let is_of_package = self.is_packaged
+            || self.path.starts_with("/var")
+                && evidence.lists.files(name_of(&self.path)).next().is_some();
         let is_cleared = file.is_empty || is_of_login || is_loose_archive || is_of_package;
-        (!is_cleared && evidence.may_be_its(around.first().unwrap_or(&&*file.path)))
-            .then(|| around.last().copied().unwrap_or(&file.path))
+        if is_cleared || !evidence.may_be_its(around.first().unwrap_or(&outermost)) {
+            return Ok(None);
+        }
+        // A system account's directory is its daemon's.
+        let owner = host.lstat(outermost)?.map(|inode| inode.uid());
+        Ok(owner
+            .filter(|uid| *uid == 0 || LOGIN_UIDS.contains(uid))
+            .map(|_| outermost))
     }
 
     /// Returns the path to claim if `file`, which has one of the service's UIDs, is plausibly its data.
@@ -413,8 +424,14 @@ pub(crate) fn of_service(
                 let mut claim = Claim::new(path, Sign::Read, REASON);
                 claim.item.doubt = Some(format!("{REASON}, but no setting names it"));
                 claims.push(claim);
-            } else if !area.is_scratch && (file.uid == 0 || LOGIN_UIDS.contains(&file.uid)) {
-                unaccounted.extend(area.unaccounted(file, evidence, known));
+            } else if !area.is_scratch
+                && (file.uid == 0 || LOGIN_UIDS.contains(&file.uid))
+                && !file
+                    .path
+                    .ancestors()
+                    .any(|above| unaccounted.contains(above))
+            {
+                unaccounted.extend(area.unaccounted(host, file, evidence, known)?);
             }
         }
         unaccounted.retain(|path| !claims.iter().any(|claim| claim.item.covers(path)));
