@@ -71,6 +71,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
         let mut connection = match listener.accept(accept_limit(used)) {
             Ok(Some(connection)) => connection,
             Ok(None) => continue,
+            Err(_) if agent.is_ended() => break,
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");

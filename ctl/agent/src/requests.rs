@@ -9,6 +9,7 @@ use std::fs;
 use std::fs::Permissions;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
@@ -23,7 +24,9 @@ use std::time::Duration;
 use std::time::Instant;
 
 use nix::sys::socket::getsockopt;
+use nix::sys::socket::shutdown;
 use nix::sys::socket::sockopt::PeerCredentials;
+use nix::sys::socket::Shutdown;
 use nix::unistd::geteuid;
 use pmig_net::transport::tcp::wait_readable;
 use pmig_net::transport::unix::UnixConnection;
@@ -64,6 +67,11 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
+    /// Stops listening, which wakes the thread that waits for a client.
+    pub fn shut_down(&self) -> io::Result<()> {
+        Ok(shutdown(self.listener.as_raw_fd(), Shutdown::Both)?)
+    }
+
     /// Listens at `path`, replacing any stale socket. The caller must have ensured that no other agent runs.
     pub fn listen(path: &Path) -> io::Result<Self> {
         if let Some(dir) = path.parent() {

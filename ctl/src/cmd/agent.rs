@@ -16,6 +16,7 @@ use pmig_agent::faults::Faults;
 use pmig_agent::history::History;
 use pmig_agent::journal::Journal;
 use pmig_agent::options::Options;
+use pmig_agent::reboot::boot;
 use pmig_agent::requests::LocalSocket;
 use pmig_core::commit::State;
 use pmig_net::link::LinkOptions;
@@ -41,6 +42,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::Weak;
 use std::thread;
 use std::time::Duration;
 
@@ -107,7 +109,9 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         tracing::error!(%error, "cannot complete or undo a reboot");
     }
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
+    // Clients wait for the restore, which needs no TLS.
     if trust().is_some_and(|trust| trust.exists())
+        && !boot::is_resumable()?
         && let Err(error) = ktls_keys::load_modules()
     {
         tracing::warn!(%error, "cannot load kTLS ahead; each connection tries again");
@@ -118,14 +122,19 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         .with_context(|| format!("cannot listen at {}", context.socket.display()))?;
     raise_file_limit();
     agent.join_cluster(trust(), SocketAddr::new(arguments.listen.ip(), port.port()))?;
-    stop_on_signal(agent.clone())?;
+    let (port, socket) = (Arc::new(port), Arc::new(socket));
+    stop_on_signal(
+        agent.clone(),
+        Arc::downgrade(&port),
+        Arc::downgrade(&socket),
+    )?;
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::debug!(%error, "sd_notify failed");
     }
     tracing::info!(listen = %arguments.listen, socket = %context.socket.display(), "the agent is ready");
     thread::scope(|scope| -> anyhow::Result<()> {
         let requests = scope.spawn(|| agent.serve_requests(&socket));
-        let result = agent.serve(&port);
+        let result = agent.serve(&*port);
         agent.end();
         match requests.join() {
             Ok(served) => served?,
@@ -175,7 +184,11 @@ fn raise_file_limit() {
 }
 
 /// On `SIGTERM` or `SIGINT`, cancels the uncommitted migrations, waits for the others and stops the agent.
-fn stop_on_signal(agent: Arc<Agent>) -> anyhow::Result<()> {
+fn stop_on_signal(
+    agent: Arc<Agent>,
+    port: Weak<ClusterListener>,
+    socket: Weak<LocalSocket>,
+) -> anyhow::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     thread::Builder::new()
         .name("signals".into())
@@ -188,6 +201,9 @@ fn stop_on_signal(agent: Arc<Agent>) -> anyhow::Result<()> {
                         "a migration is still active; the next agent will resolve its outcome"
                     );
                 }
+                // Otherwise they notice within a second, which a reboot's clients would wait too.
+                drop(port.upgrade().map(|port| port.shut_down()));
+                drop(socket.upgrade().map(|socket| socket.shut_down()));
             }
         })?;
     Ok(())

@@ -6,9 +6,9 @@ use crate::transport::tcp::TcpPort;
 use crate::transport::Connection;
 use crate::transport::Listener;
 use crate::trust::Trust;
-use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(200);
 pub struct ClusterListener {
     address: SocketAddr,
     trust: Option<Trust>,
-    port: OnceCell<TcpPort>,
+    port: OnceLock<TcpPort>,
 }
 
 impl ClusterListener {
@@ -29,12 +29,17 @@ impl ClusterListener {
         let gate = Self {
             address,
             trust,
-            port: OnceCell::new(),
+            port: OnceLock::new(),
         };
         if gate.open()?.is_none() {
             tracing::info!("this host belongs to no cluster: until it joins one, it is reachable only over ssh");
         }
         Ok(gate)
+    }
+
+    /// Stops listening, which ends a wait in [`Listener::accept`] with an error.
+    pub fn shut_down(&self) -> io::Result<()> {
+        self.port.get().map_or(Ok(()), TcpPort::shut_down)
     }
 
     fn open(&self) -> io::Result<Option<&TcpPort>> {

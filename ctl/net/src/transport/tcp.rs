@@ -11,6 +11,7 @@ use std::net::TcpListener;
 use std::net::TcpStream;
 use std::net::ToSocketAddrs;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
+use nix::sys::socket;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use pmig_sys::gone::UnlessGone;
@@ -102,6 +104,13 @@ pub(crate) struct TcpPort {
 }
 
 impl TcpPort {
+    pub(super) fn shut_down(&self) -> io::Result<()> {
+        Ok(socket::shutdown(
+            self.listener.as_raw_fd(),
+            socket::Shutdown::Read,
+        )?)
+    }
+
     /// Listens on `address`.
     pub(crate) fn listen(address: SocketAddr) -> io::Result<Self> {
         let listener = super::bind::tcp(address)?;
