@@ -13,6 +13,8 @@ use crate::cluster::Cluster;
 use crate::guest::Guest;
 use crate::scenario::Supervisor;
 
+/// Lists where cases put the data of their services.
+const LIST_DATA: &str = "find /opt /root /srv -mindepth 1 -maxdepth 1 -user root ! -name '.*'";
 /// Ends the logins and jobs of the plain user, and removes his files.
 pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2>/dev/null
     rm -rf /home/user/*; find /tmp -mindepth 1 -user user -delete; true";
@@ -39,9 +41,17 @@ impl Cluster {
     pub fn stock_servers(&self) -> Result<Servers<'_>> {
         let first = self.guest(0);
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
+            // What earlier cases have left is not root's data, which a service with its own code might use.
+            let disown = format!(
+                "{LIST_DATA} | grep -vxFf /var/cache/stock-data | xargs -rd '\\n' chown -h nobody"
+            );
+            self.in_each_guest(|_, guest| guest.run_ok(&disown))?;
             return Ok(Servers(self));
         }
-        let install = format!("{MASK_GENERATORS}; {}", install_script());
+        let install = format!(
+            "{LIST_DATA} >/var/cache/stock-data; {MASK_GENERATORS}; {}",
+            install_script()
+        );
         self.in_each_guest(|index, guest| {
             if index != 0 {
                 guest.run_ok_within(180, &format!("/pmig/workloads/rotate_accounts.py {index}"))?;
