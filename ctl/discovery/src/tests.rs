@@ -867,7 +867,10 @@ fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
     host.create(0, "/root/.bashrc /root/.psql_history /root/.ssh/id /opt/app.tar.gz /var/lib/tool/state /srv/other/1");
     host.install("unlisted", "", "/usr/bin/unlisted");
     host.create(DB, "/var/lib/db/");
-    host.create(0, "/var/lib/db/upgraded /var/lib/unlisted/state");
+    host.create(
+        0,
+        "/var/www/html/index.html /var/lib/db/upgraded /var/lib/unlisted/state",
+    );
     host.start("other.service", &[0], &[]);
     host.start("packaged.service", &[0], &[]);
     host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());

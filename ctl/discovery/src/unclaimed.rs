@@ -233,8 +233,9 @@ impl Area {
         let mut extensions = name_of(&file.path).split('.').skip(1);
         let is_loose_archive =
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
-        // Its scripts may have made a directory that it does not list.
+        // Its scripts may have made a directory that it does not list, as a web server's do.
         let is_of_package = self.is_packaged
+            || self.path == Path::new("/var/www")
             || self.path.starts_with("/var")
                 && evidence.lists.files(name_of(&self.path)).next().is_some();
         let is_cleared = file.is_empty || is_of_login || is_loose_archive || is_of_package;
