@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The leader of a user's logind session. The end of his last session removes his IPC objects and runtime files, also
-//! those of jobs that have none. So it stays while he has a process or such an object, or this host serves files to visitors.
+//! those of jobs that have none. So it stays while he has a process or such an object. A system user's stays for his file servers.
 
 use crate::mailbox;
 use crate::mailbox::Mailbox;
@@ -44,19 +44,20 @@ fn owned(directory: &str, uid: u32) -> io::Result<Vec<PathBuf>> {
 }
 
 fn is_needed(uid: u32) -> io::Result<bool> {
-    for process in owned(procfs::path::PROC, 0)? {
-        if let Some(pid) = process
-            .file_name()
-            .and_then(|name| name.to_str()?.parse().ok())
-            && program::is_named(pid, program::FILE_SERVER)?
-        {
-            return Ok(true);
-        }
-    }
+    let processes = owned(procfs::path::PROC, uid)?;
+    // A system user always has processes.
     if uid <= program::LAST_SYSTEM_UID {
+        let pids = processes
+            .iter()
+            .filter_map(|path| path.file_name()?.to_str()?.parse().ok());
+        for pid in pids {
+            if program::is_named(pid, program::FILE_SERVER)? {
+                return Ok(true);
+            }
+        }
         return Ok(false);
     }
-    for process in owned(procfs::path::PROC, uid)? {
+    for process in processes {
         // His manager ends with the session.
         let cgroups = fs::read_to_string(process.join("cgroup")).unless_gone()?;
         if cgroups.is_some_and(|own| !own.contains(&format!("/user@{uid}.service/"))) {

@@ -266,7 +266,7 @@ pub(super) fn serve(
     let (pidfd, mailbox) = (watch.as_fd(), mailbox.as_fd());
     let hold_session = |uid| {
         // logind opens none during a shutdown, whose order keeps the files until the agent has stopped.
-        if let Err(error) = login::hold_session(uid)
+        if let Err(error) = login::hold_served_session(uid)
             && !matches!(manager::is_shutting_down(), Ok(true))
         {
             table.report(

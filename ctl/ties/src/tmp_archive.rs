@@ -167,11 +167,16 @@ pub(super) fn restore_all(table: &TieTable) {
     for_each_request(table, |request, path| {
         // A later attempt would bring back files that the jobs have deleted since.
         let directory = match request.is_runtime {
-            true => login::make_runtime_directory(request.user.uid),
+            true => login::make_runtime_directory(request.user.uid).map_err(|error| {
+                io::Error::other(format!(
+                    "{error}; all are in {}",
+                    path.with_extension(COMPLETE).display()
+                ))
+            }),
             false => Ok(()),
         };
         directory
-            .and(request.restore(&request.directory(), path))
+            .and_then(|()| request.restore(&request.directory(), path))
             .and(fs::remove_file(path))
     });
 }

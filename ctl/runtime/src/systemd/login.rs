@@ -56,17 +56,20 @@ pub(crate) fn lingers(user: &Account) -> io::Result<bool> {
     Ok(lingers)
 }
 
-/// Opens a session for the user `uid`, if he has none. A system user has only a runtime directory to lose.
+/// Opens a session for the user `uid`, if he has none.
 pub fn hold_session(uid: u32) -> io::Result<()> {
-    if !is_managed() {
+    if uid <= LAST_SYSTEM_UID || !is_managed() {
         return Ok(());
     }
-    setns::outside(
-        || match uid > LAST_SYSTEM_UID || runtime_directory(uid).try_exists()? {
-            true => open(uid),
-            false => Ok(()),
-        },
-    )
+    setns::outside(|| open(uid))
+}
+
+/// Does that for the user of a file server, also for a system user if he has a runtime directory.
+pub fn hold_served_session(uid: u32) -> io::Result<()> {
+    match setns::outside(|| runtime_directory(uid).try_exists())? && is_managed() {
+        true => setns::outside(|| open(uid)),
+        false => hold_session(uid),
+    }
 }
 
 /// Returns the `XDG_RUNTIME_DIR` of the user `uid`.
