@@ -34,6 +34,7 @@ use pmig_net::transport::Caller;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::net::rights;
 
 use crate::agent::Agent;
@@ -54,6 +55,8 @@ use pmig_ties::requests::Attachment;
 const LEND_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a client that is over its limit is waited for, and how often an idle stream of events checks its client.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// How long an agent that has stopped waits for its last replies.
+const REPLY_LIMIT: Duration = Duration::from_millis(500);
 /// Concurrent requests beyond this are dropped.
 const MAX_REQUESTS: usize = 1024;
 /// Beyond this many, a user's are refused.
@@ -144,6 +147,10 @@ pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> 
             Err(error) => tracing::warn!(%error, "cannot spawn a thread for a request"),
         }
     }
+    // A migration counts as ended before its client has the reply.
+    Deadline::after(REPLY_LIMIT).wait_until(Duration::from_millis(5), || {
+        open.iter().all(|(_, thread)| thread.is_finished())
+    });
     Ok(())
 }
 
