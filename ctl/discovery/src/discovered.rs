@@ -18,6 +18,10 @@ pub struct Overrides {
     pub group: Vec<String>,
     /// The items that those write.
     pub written_by_group: Vec<PathBuf>,
+    /// All their items.
+    pub claimed_by_group: Vec<PathBuf>,
+    /// When a temporary drain has brought it to this host, in seconds since the epoch.
+    pub visits_since: Option<i64>,
     /// Whether the contents of the items are left unread, and unclaimed data is not searched for.
     pub skips_digests: bool,
 }

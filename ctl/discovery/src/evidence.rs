@@ -21,6 +21,8 @@ pub(crate) struct Evidence<'a> {
     pub(crate) service: &'a Service<'a>,
     /// See [`crate::surroundings::References`].
     pub(crate) has_own_code: bool,
+    /// See [`crate::Overrides::visits_since`].
+    pub(crate) visits_since: Option<i64>,
     staying: &'a [Process],
     /// The contents of its programs that no package has.
     programs: Vec<Vec<u8>>,
@@ -53,6 +55,7 @@ impl<'a> Evidence<'a> {
             lists,
             service,
             has_own_code,
+            visits_since: None,
             staying,
             programs,
             held,
@@ -72,6 +75,11 @@ impl<'a> Evidence<'a> {
     pub(crate) fn is_recent(&self, mtime: i64) -> bool {
         let start_us = self.service.setting("InactiveExitTimestamp").parse::<i64>();
         start_us.is_ok_and(|start_us| start_us != 0 && mtime >= start_us / 1_000_000)
+    }
+
+    /// Returns whether it is from before a visit, so that the file is this host's own.
+    pub(crate) fn precedes_visit(&self, mtime: i64) -> bool {
+        self.visits_since.is_some_and(|arrival| mtime < arrival) && !self.is_recent(mtime)
     }
 
     /// Returns whether it is from the service's first minutes. A later read is as likely that of a backup or a web server.

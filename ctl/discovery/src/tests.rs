@@ -895,6 +895,21 @@ fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
         objects(&host.discover("packaged.service"), "data-unclaimed"),
         [""; 0]
     );
+    host.overrides.claimed_by_group = paths("/srv/monthly/a /srv/monthly/b");
+    assert_eq!(
+        objects(&host.discover("own.service"), "data-unclaimed").len(),
+        2
+    );
+    // They are older than its visit.
+    host.overrides = Overrides {
+        visits_since: Some(i64::MAX),
+        ..Overrides::default()
+    };
+    assert_eq!(
+        objects(&host.discover("own.service"), "data-unclaimed"),
+        [""; 0]
+    );
+    host.overrides.visits_since = None;
     host.overrides.added = paths("/srv/monthly /root/.state");
     host.overrides.excluded = paths("/var/lib/misc/counter");
     assert_eq!(

@@ -234,11 +234,15 @@ impl Area {
         let is_loose_archive =
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
         // Its scripts may have made a directory that it does not list, as a web server's do.
-        let is_of_package = self.is_packaged
-            || self.path == Path::new("/var/www")
+        let is_of_package = self.is_packaged && !self.path.starts_with("/var/www")
+            || file.path.starts_with("/var/www/html")
             || self.path.starts_with("/var")
                 && evidence.lists.files(name_of(&self.path)).next().is_some();
-        let is_cleared = file.is_empty || is_of_login || is_loose_archive || is_of_package;
+        let is_cleared = evidence.precedes_visit(file.mtime)
+            || file.is_empty
+            || is_of_login
+            || is_loose_archive
+            || is_of_package;
         if is_cleared || !evidence.may_be_its(around.first().unwrap_or(&outermost)) {
             return Ok(None);
         }

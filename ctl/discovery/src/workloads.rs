@@ -80,15 +80,21 @@ pub(crate) fn service(
             .iter()
             .chain(of_rivals)
             .map(|item| &item.path);
-        let known = Vec::from_iter(paths.chain(&discovery.workload.left).map(PathBuf::as_path));
+        let known = Vec::from_iter(
+            paths
+                .chain(&discovery.workload.left)
+                .chain(&overrides.claimed_by_group)
+                .map(PathBuf::as_path),
+        );
         let references = References::of(host, &catalog, &service, &findings)?;
-        let evidence = Evidence::new(
+        let mut evidence = Evidence::new(
             host,
             &catalog.lists,
             &service,
             &processes.staying,
             references.has_own_code,
         )?;
+        evidence.visits_since = overrides.visits_since;
         let (doubtful, risks) = unclaimed::of_service(host, &evidence, &known)?;
         if !doubtful.is_empty() {
             discovery = facts.settle([claims, doubtful].concat(), overrides)?;

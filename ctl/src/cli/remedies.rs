@@ -13,6 +13,8 @@ use std::path::PathBuf;
 
 const SHARE: &str = "put it on a file system that both hosts mount";
 const COPY: &str = "copy it to the destination yourself (rsync -a)";
+const LIST: &str =
+    "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it";
 const CLOSE: &str = "have the program close it";
 const PSEUDO_FILE: &str =
     "it cannot be copied: create its cgroup or device on the destination, or have the program close it";
@@ -30,7 +32,8 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::DIRECTORY_LOST, "copy it with `pmigctl migrate --copy-dir`, or keep the home node: migrate without flags, or drain --temporary"),
     (&source::DIRECTORY_LOST, SHARE),
     (&source::DATA_IMMOVABLE, "remove that cause, or copy it yourself and list it under [leave-dirs] in pmig.toml"),
-    (&destination::DATA_IN_DOUBT, "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it"),
+    (&destination::DATA_IN_DOUBT, LIST),
+    (&source::DATA_UNCLAIMED, LIST),
     (&source::VISIT_IMPOSSIBLE, "remove the cause in parentheses, or have the program close the file"),
     (&source::SERVED_DIRECTORY, "migrate without ssh, or bring it home first"),
     (&source::SERVED_SEVERED, "let it finish on this host"),

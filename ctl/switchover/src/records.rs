@@ -27,6 +27,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -341,6 +342,11 @@ impl Workloads {
 
     pub(crate) fn residence(&self, name: &str) -> io::Result<Residence> {
         Ok(Residence::load(&self.residence_path(name))?.unwrap_or_default())
+    }
+
+    /// Returns when the record of the workload `name` was last written, in seconds since the epoch.
+    pub fn recorded_at(&self, name: &str) -> io::Result<i64> {
+        Ok(self.residence_path(name).metadata()?.mtime())
     }
 
     pub(crate) fn residences(&self) -> io::Result<Vec<Residence>> {

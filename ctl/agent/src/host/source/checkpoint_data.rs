@@ -51,7 +51,9 @@ impl HostMachine {
         let is_live = matches!(plan.goal, Goal::Checkpoint { stops: false, .. });
         let notes = match discovery {
             Ok(None) => Vec::new(),
-            Ok(Some(Discovery { workload, .. })) => {
+            Ok(Some(Discovery {
+                workload, found, ..
+            })) => {
                 // A restore compares a container's bind mounts, but not the closed files of a service.
                 let diverges = is_live && !workload.name.starts_with("container:");
                 let kind = if diverges {
@@ -66,7 +68,13 @@ impl HostMachine {
                     }
                     note
                 };
-                unsaved(&workload, &survey)?.into_iter().map(note).collect()
+                let unclaimed = of_kind(&found, &DATA_UNCLAIMED).filter(|_| diverges);
+                let unclaimed = unclaimed.map(|risk| Found::new(kind, risk.object).report());
+                unsaved(&workload, &survey)?
+                    .into_iter()
+                    .map(note)
+                    .chain(unclaimed)
+                    .collect()
             }
             // It may have data.
             Err(failure) => {

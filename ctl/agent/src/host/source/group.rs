@@ -10,8 +10,10 @@ use crate::membership::Search;
 use crate::plan::MemberPlan;
 use crate::plan::Plan;
 use crate::siblings::MAX_MEMBERS;
+use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_discovery::Discovery;
 use pmig_discovery::Overrides;
+use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Member;
 use pmig_host::workload::Treatment;
@@ -139,17 +141,18 @@ impl HostMachine {
         plan: &Plan,
         members: &[Linked],
     ) -> Result<Vec<Option<Discovery>>, Failure> {
-        let discover = |member: &Linked, written: &[PathBuf]| {
+        let discover = |member: &Linked, written: &[PathBuf], claimed: &[PathBuf]| {
             let found = self.discover_with(&plan_for(plan, member), |overrides| Overrides {
                 group: members.iter().map(|member| member.cgroup.clone()).collect(),
                 written_by_group: written.to_vec(),
+                claimed_by_group: claimed.to_vec(),
                 ..overrides
             });
             found.map_err(|failure| failure.of_member(&member.name))
         };
         let mut all = members
             .iter()
-            .map(|member| discover(member, &[]))
+            .map(|member| discover(member, &[], &[]))
             .collect::<Result<Vec<_>, _>>()?;
         let moved = items(&all).filter(|item| item.treatment == Treatment::Moved);
         let written: Vec<PathBuf> = moved.map(|item| item.path.clone()).collect();
@@ -158,12 +161,18 @@ impl HostMachine {
                 && !written.contains(&item.path)
                 && written.iter().any(|path| item.covers(path))
         };
+        let certain = items(&all).filter(|item| item.doubt.is_none());
+        let claimed = Vec::from_iter(certain.map(|item| item.path.clone()));
+        // Another member may carry all the files of such a directory.
+        let may_be_claimed = |risk: &Found| {
+            let holds_item = |path| claimed.iter().any(|item| item.starts_with(path));
+            risk.obstacle == &DATA_UNCLAIMED && risk.path().is_some_and(holds_item)
+        };
         for (member, discovery) in members.iter().zip(&mut all) {
-            if discovery
-                .as_ref()
-                .is_some_and(|found| found.workload.items.iter().any(must_move))
-            {
-                *discovery = discover(member, &written)?;
+            if discovery.as_ref().is_some_and(|own| {
+                own.workload.items.iter().any(must_move) || own.found.iter().any(may_be_claimed)
+            }) {
+                *discovery = discover(member, &written, &claimed)?;
             }
         }
         pmig_discovery::reconcile_group(&mut all);

@@ -112,6 +112,8 @@ impl HostMachine {
                 let arrived = Workloads::new(state).resident(name).map_err(&failed)?;
                 if let Some(drained) = arrived.filter(|arrived| arrived.returns_to.is_some()) {
                     inherit(&mut overrides, drained);
+                    overrides.visits_since =
+                        Some(Workloads::new(state).recorded_at(name).map_err(&failed)?);
                 }
             }
             Ok::<_, Failure>(adjust(overrides))
