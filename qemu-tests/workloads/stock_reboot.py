@@ -197,11 +197,12 @@ def cron(_spare: int, _: ExitStack) -> list[Check]:
     return [same_pid("cron"), runs_on]
 
 
-def sql_client(_spare: int, stack: ExitStack) -> list[Check]:
-    """A client of `postgres` with one connection."""
-    settings = f"/etc/postgresql/{PG_VERSION}/main"
-    run(SERVER, f"echo 'host all all {CLIENT}/32 trust' >>{settings}/pg_hba.conf && pg_conftool set listen_addresses '*'")
-    run(SERVER, f"systemctl restart postgresql@{PG_VERSION}-main && {PSQL} 'create table remote ()'")
+def database(spare: int, stack: ExitStack) -> list[Check]:
+    """PostgreSQL, with a client that has one connection."""
+    run(SERVER, "echo \"listen_addresses = '*'\" >>/etc/postgresql-common/createcluster.conf")
+    checks = postgres(spare, stack)
+    run(SERVER, f"echo 'host all all {CLIENT}/32 trust' >>/etc/postgresql/{PG_VERSION}/main/pg_hba.conf")
+    run(SERVER, f"systemctl reload postgresql@{PG_VERSION}-main && {PSQL} 'create table remote ()'")
     command = ["psql", "-Atq", "-v", "ON_ERROR_STOP=1", "-h", ADDRESS, "-U", "postgres"]
     client = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
 
@@ -210,7 +211,7 @@ def sql_client(_spare: int, stack: ExitStack) -> list[Check]:
         return int(client.stdout.readline())
 
     is_served = stack.enter_context(steady_client(insert))
-    return [lambda _: is_served()]
+    return [*checks, lambda _: is_served()]
 
 
 def postfix(_spare: int, stack: ExitStack) -> list[Check]:
@@ -488,7 +489,7 @@ def waits(*sizes: int) -> None:
         assert int(run(SERVER, "redis-cli dbsize")) == mib * 1024 + 1
 
 
-WHOLE_SERVER: list[Part] = [firewall, incus, compose, published, postgres, sql_client, postfix, supervised, cron, tmux, outgoing, site]
+WHOLE_SERVER: list[Part] = [firewall, incus, compose, published, database, postfix, supervised, cron, tmux, outgoing, site]
 upgrade = partial(reboot, verb="upgrade-by")
 main(
     {
