@@ -283,6 +283,25 @@ def podman(_spare: int, stack: ExitStack) -> list[Check]:
     return cache("podman", start, "box", "always", describe, stack)
 
 
+def compose_unit(_spare: int, stack: ExitStack) -> list[Check]:
+    """A unit that runs `docker compose up` in the foreground."""
+    run(SERVER, f"{HERE}/make_root.sh /var/tmp/box redis-server && tar -cC /var/tmp/box . | docker import - box")
+    redis = {"image": "box", "command": "redis-server --protected-mode no --hz 1", "ports": ["6380:6379"]}
+    write(SERVER, "/srv/box/compose.yaml", json.dumps({"services": {"redis": redis}}))
+    unit = "[Unit]\nAfter=docker.service\n[Service]\nWorkingDirectory=/srv/box\nExecStart=docker compose up\n[Install]\nWantedBy=multi-user.target\n"
+    write(SERVER, "/etc/systemd/system/box.service", unit)
+    run(SERVER, "systemctl enable --now docker box")
+    until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
+    run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
+    container = run(SERVER, "docker ps --quiet")
+
+    def is_supervised(host: int) -> None:
+        until(host, "systemctl is-active box")
+        assert run(host, "docker ps --all --quiet") == container
+
+    return [pushes(6380, stack), is_supervised]
+
+
 def has_notes(engine: str, *places: str) -> bool:
     return all(run(SERVER, f"{engine} exec cache bash -c 'echo $(<{place}/note)'") == place for place in places)
 
@@ -299,6 +318,27 @@ def keeps_container(engine: str, parts: list[Part], policy: str) -> None:
     until(0, f"{length} | grep -x {written}")
     assert has_notes(engine, "/", "/data")
     assert run(SERVER, f"{engine} inspect --format {{{{.HostConfig.RestartPolicy.Name}}}} cache") == policy
+
+
+def keeps_server_then_falls_back() -> None:
+    """After a second reboot, without the module, each service and container runs anew with its data."""
+    keeps(WHOLE_SERVER, upgrade)
+    counts = (
+        "mariadb -Ne 'select count(*) from site.visits'",
+        f"{PSQL} 'select count(*) from remote'",
+        "sqlite3 -readonly /var/tmp/ledger.db 'select count(*) from entries'",
+        "docker exec cache redis-cli -e llen numbers",
+        "docker ps --quiet | sort",
+        "incus list --format csv --columns ns",
+        "pgrep -cx 'mariadbd|master|supervisord|cron'",
+    )
+    before = [run(SERVER, count) for count in counts]
+    write(SERVER, "/etc/systemd/system/pmig-guard.service.d/unload.conf", "[Service]\nExecStartPre=rmmod pmig\n")
+    outcome = reboot()
+    assert not outcome["kept"] and all("not loaded" in lost["cause"] and not lost["not_started"] for lost in outcome["lost"]), outcome
+    for count, value in zip(counts, before, strict=True):
+        until(SERVER, f'test "$({count})" = {shlex.quote(value)}')
+    until(0, f"curl -fsS http://{SERVICE_ADDRESS}/visit.php | grep -x {int(before[0]) + 1}")
 
 
 def by_kexec() -> dict:
@@ -503,7 +543,8 @@ main(
         "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
         "podman": partial(keeps_container, "podman", [podman], "always"),
         "waits": waits,
-        "server": partial(keeps, WHOLE_SERVER, upgrade),
+        "server": keeps_server_then_falls_back,
+        "compose_unit": partial(keeps, [compose_unit], reboot),
         "server_by_kexec": partial(keeps, WHOLE_SERVER, by_kexec),
     }
 )

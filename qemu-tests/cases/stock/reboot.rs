@@ -44,6 +44,10 @@ pub(super) fn cases() -> Vec<Case> {
             "what_a_drain_saves: PMIG_DRAIN_CHECKPOINT, with connections",
             "drained",
         ),
+        keeps(
+            "a_compose_unit: it runs `docker compose up` in the foreground",
+            "compose_unit",
+        ),
         keeps("lxc: a container that starts at boot", "lxc"),
         keeps(
             "docker: Compose and a published port, also after a damaged checkpoint",
@@ -56,7 +60,7 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .timeout(2400),
         server(
-            "reboot_keeps_a_server: from 6.12 to 7.3 by firmware",
+            "reboot_keeps_a_server: from 6.12 to 7.3 by firmware, then without the module",
             "server",
         ),
         server(
