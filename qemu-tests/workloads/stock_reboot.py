@@ -285,12 +285,13 @@ def podman(_spare: int, stack: ExitStack) -> list[Check]:
 
 def compose_unit(_spare: int, stack: ExitStack) -> list[Check]:
     """A unit that runs `docker compose up` in the foreground."""
+    run(SERVER, "systemctl enable --now docker")
     run(SERVER, f"{HERE}/make_root.sh /var/tmp/box redis-server && tar -cC /var/tmp/box . | docker import - box")
     redis = {"image": "box", "command": "redis-server --protected-mode no --hz 1", "ports": ["6380:6379"]}
     write(SERVER, "/srv/box/compose.yaml", json.dumps({"services": {"redis": redis}}))
     unit = "[Unit]\nAfter=docker.service\n[Service]\nWorkingDirectory=/srv/box\nExecStart=docker compose up\n[Install]\nWantedBy=multi-user.target\n"
     write(SERVER, "/etc/systemd/system/box.service", unit)
-    run(SERVER, "systemctl enable --now docker box")
+    run(SERVER, "systemctl enable --now box")
     until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
     run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
     container = run(SERVER, "docker ps --quiet")
