@@ -545,7 +545,7 @@ main(
         "podman": partial(keeps_container, "podman", [podman], "always"),
         "waits": waits,
         "server": keeps_server_then_falls_back,
-        "compose_unit": partial(keeps, [compose_unit], reboot),
+        "compose_unit": partial(keeps, [compose_unit], reboot, reboot),
         "server_by_kexec": partial(keeps, WHOLE_SERVER, by_kexec),
     }
 )

@@ -3,6 +3,7 @@
 //! The server's work: all that a reboot is to keep. The rest is the host's plumbing, and the logins.
 
 use crate::group;
+use crate::group::Member;
 use crate::infrastructure;
 use crate::logins;
 use crate::selection::select;
@@ -17,6 +18,10 @@ use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::Target;
+use pmig_runtime::adapters::RUNTIMES;
+use pmig_runtime::lifecycle::unit::plain_clients;
+use pmig_runtime::lifecycle::unit::ContainerUnit;
+use pmig_runtime::runtime::Supervised;
 use pmig_runtime::targets;
 use pmig_sys::procfs;
 use std::collections::HashSet;
@@ -69,6 +74,36 @@ fn choose(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Choice> {
     choices
 }
 
+/// Returns the services among `members` that only run the client of a container. They end and return with that.
+fn launchers(members: &[&Member]) -> io::Result<HashSet<String>> {
+    let (clients, mut names) = (plain_clients()?, HashSet::new());
+    let (units, containers): (Vec<&Member>, Vec<_>) = members
+        .iter()
+        .partition(|member| matches!(member.target, Target::Unit(_)));
+    if !units.iter().any(|unit| clients.contains(&unit.pid)) {
+        return Ok(names);
+    }
+    for member in containers {
+        let (pids, mut found) = (
+            process_tree::below(&targets::roots(&member.target)?)?,
+            Supervised::default(),
+        );
+        for runtime in RUNTIMES {
+            runtime
+                .survey(&pids, &mut found)
+                .map_err(io::Error::other)?;
+        }
+        if let Some(container) = found.container.filter(|own| own.image.odd.is_none()) {
+            names.extend(
+                ContainerUnit::of(&container, true, &mut Vec::new())?
+                    .launcher()
+                    .map(str::to_owned),
+            );
+        }
+    }
+    Ok(names)
+}
+
 /// Divides the work for the command `caller`. What has one of the processes `excepted` is not kept.
 pub fn find(excepted: &[u32], caller: u32) -> io::Result<ServerWork> {
     let processes = &ProcessFacts::all()?;
@@ -116,7 +151,11 @@ pub fn find(excepted: &[u32], caller: u32) -> io::Result<ServerWork> {
         processes,
         &HashSet::new(),
     );
-    let members = members.into_iter().map(|(member, _)| Work {
+    let launchers = launchers(&Vec::from_iter(members.iter().map(|(member, _)| member)))?;
+    let members = members
+        .into_iter()
+        .filter(|(member, _)| !launchers.contains(&member.name));
+    let members = members.map(|(member, _)| Work {
         name: member.name,
         target: member.target,
         cgroup: member.cgroup,

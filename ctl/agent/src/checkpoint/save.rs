@@ -264,11 +264,16 @@ impl Save<'_> {
                 all.extend(reports(&rewind::unsaved(&tree)));
             } else if let (Some(container), CaptureMode::Running) = (&tree.container, mode) {
                 all.extend(reports(&unrestorable::network(&tree)));
-                all.extend(reports(&supervisor::obstacles(
-                    container,
-                    self.job.pid,
-                    !self.request.settings.severs,
-                )?));
+                // In a reboot, the unit that runs its client ends and returns with it.
+                if pmig_image::data::workload(&tree)
+                    .is_none_or(|workload| workload.launcher.is_none())
+                {
+                    all.extend(reports(&supervisor::obstacles(
+                        container,
+                        self.job.pid,
+                        !self.request.settings.severs,
+                    )?));
+                }
             }
             // A group has the orphans as members of their own.
             if self.request.stops

@@ -82,11 +82,27 @@ impl ContainerUnit {
         })
     }
 
+    /// Returns the service that runs the container's client.
+    pub fn launcher(&self) -> Option<&str> {
+        self.launcher
+            .as_ref()
+            .map(|launcher| launcher.unit.as_str())
+    }
+
     /// Makes it the unit of `workload`, and returns its obstacles.
     pub fn assign(self, workload: &mut Workload) -> Vec<Found> {
         (workload.unit, workload.launcher) = (self.unit, self.launcher);
         self.found
     }
+}
+
+/// Returns the processes that could be the main one of a launcher.
+pub fn plain_clients() -> io::Result<Vec<u32>> {
+    let all = CommandLine::all()?.into_iter();
+    Ok(all
+        .filter(|command| is_compose_client(command).is_some())
+        .map(|command| command.pid)
+        .collect())
 }
 
 /// Refuses a container whose launcher also runs one that stays.
