@@ -284,20 +284,22 @@ def podman(_spare: int, stack: ExitStack) -> list[Check]:
 
 
 def compose_unit(_spare: int, stack: ExitStack) -> list[Check]:
-    """A unit that runs `docker compose up` in the foreground."""
+    """Units that run `docker compose up` and `docker run` in the foreground."""
     run(SERVER, "systemctl enable --now docker")
     run(SERVER, f"{HERE}/make_root.sh /var/tmp/box redis-server && tar -cC /var/tmp/box . | docker import - box")
     redis = {"image": "box", "command": "redis-server --protected-mode no --hz 1", "ports": ["6380:6379"]}
     write(SERVER, "/srv/box/compose.yaml", json.dumps({"services": {"redis": redis}}))
     unit = "[Unit]\nAfter=docker.service\n[Service]\nWorkingDirectory=/srv/box\nExecStart=docker compose up\n[Install]\nWantedBy=multi-user.target\n"
     write(SERVER, "/etc/systemd/system/box.service", unit)
-    run(SERVER, "systemctl enable --now box")
+    write(SERVER, "/etc/systemd/system/plain.service", unit.replace("compose up", "run --name plain box redis-server --hz 1"))
+    run(SERVER, "systemctl enable --now box plain")
+    until(SERVER, "docker logs plain | grep -q Ready")
     until(0, f"redis-cli -h {ADDRESS} -p 6380 ping | grep PONG")
     run(0, "nft flush table ip refusals && nft -f /tmp/refusals.nft")
     container = run(SERVER, "docker ps --quiet")
 
     def is_supervised(host: int) -> None:
-        until(host, "systemctl is-active box")
+        until(host, "systemctl is-active box && systemctl is-active plain")
         assert run(host, "docker ps --all --quiet") == container
 
     return [pushes(6380, stack), is_supervised]
@@ -329,9 +331,10 @@ def keeps_server_then_falls_back() -> None:
         f"{PSQL} 'select count(*) from remote'",
         "sqlite3 -readonly /var/tmp/ledger.db 'select count(*) from entries'",
         "docker exec cache redis-cli -e llen numbers",
-        "docker ps --quiet | sort",
+        "docker ps --quiet | sort | xargs",
         "incus list --format csv --columns ns",
-        "pgrep -cx 'mariadbd|master|supervisord|cron'",
+        "pgrep -cx 'mariadbd|master|supervisord'",
+        "systemctl is-active cron",
     )
     before = [run(SERVER, count) for count in counts]
     write(SERVER, "/etc/systemd/system/pmig-guard.service.d/unload.conf", "[Service]\nExecStartPre=rmmod pmig\n")
