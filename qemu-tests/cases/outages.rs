@@ -85,8 +85,12 @@ fn boot(cluster: &Cluster) -> Result<()> {
         "systemctl is-active work && [ -z \"$(ls -A /var/lib/pmig/drained)\" ]",
     )
     .with_context(told)?;
-    // This guest's next kernel has no module for modprobe, so they were saved one by one.
-    node.run_ok("pmigctl status | grep 'could not keep the work .* has no module'")?;
+    // The group keeps the service. The job has the runner's session keyring, so it is saved alone, with --sever.
+    let status = node.run_ok("pmigctl status")?;
+    ensure!(
+        status.contains("has kept 1 of 1") && status.contains("could not keep checkpoint_job"),
+        "{status}"
+    );
     logs.iter().try_for_each(|log| finish(node, log))
 }
 
