@@ -275,14 +275,14 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     start_lost(&record, &mut outcome);
     let kept = keep_jobs(&record, &mut outcome);
     outcome.publish()?;
+    let told = publish_shutdown();
     steps
         .into_iter()
         .chain([kept])
         .collect::<io::Result<()>>()?;
     record.remove()?;
     forget_fences(&record)?;
-    publish_shutdown()?;
-    Ok(Some(outcome))
+    told.map(|()| Some(outcome))
 }
 
 /// Reloads the managers that still know a fence, and repeats the starts of triggers that one has prevented.
