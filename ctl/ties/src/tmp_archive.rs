@@ -12,6 +12,7 @@ use nix::fcntl::renameat2;
 use nix::fcntl::RenameFlags;
 use nix::sys::statvfs::fstatvfs;
 use nix::unistd::geteuid;
+use pmig_host::paths::path_of;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
 use pmig_runtime::systemd::login;
@@ -29,6 +30,8 @@ use std::fs::File;
 use std::fs::Permissions;
 use std::io;
 use std::io::Read;
+use std::io::Seek;
+use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
@@ -60,6 +63,8 @@ const COMPLETE: &str = "tar";
 const OLD_PARTIAL: &str = "partial";
 /// The flags of a user's [`Request`]s. Time and space may run out, and /tmp matters most.
 const DIRECTORIES: [(bool, bool); 3] = [(false, false), (true, false), (false, true)];
+/// The extension of the archive of a user's files in the directories of others.
+const STRAYS: &str = "strays.tar";
 /// Less than the agent's `TimeoutStopSec=`.
 const TIMEOUT: &str = "60s";
 
@@ -121,46 +126,43 @@ pub(super) fn save_all(table: &TieTable) {
         });
     }
     // A job may have created these since its admission.
-    for_each_request(table, |request, _| {
-        match request.is_shm || request.is_runtime {
-            true => Ok(()),
-            false => unsaved(&request.user)?.first().map_or(Ok(()), |path| {
-                Err(io::Error::other(format!(
-                    "some are not kept through a reboot, such as {}",
-                    path.display()
-                )))
-            }),
-        }
+    for_each_request(table, |request, path| match request.is_runtime {
+        true => Ok(()),
+        false => request.save_strays(&request.directory(), path),
     });
 }
 
-/// Returns a file of `user` from each place that a reboot empties and no archive covers.
+/// Returns a file of `user` from each place that a reboot empties and that is not restored.
 pub fn unsaved(user: &FileUser) -> io::Result<Vec<PathBuf>> {
-    unsaved_in(user, &[TMP, SHM].map(Path::new))
-}
-
-/// Looks below the directories of others in `archived`.
-fn unsaved_in(user: &FileUser, archived: &[&Path]) -> io::Result<Vec<PathBuf>> {
-    let uid = user.uid;
-    let first = format!("-prune -o -type f -uid {uid} -size +0 -print -quit");
-    let words =
-        format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {first} ;");
     let mut examples = Vec::new();
-    for directory in archived {
-        if !directory.try_exists()? {
-            continue;
-        }
-        let found = command(user, directory, &words).output()?;
-        // 1 says that some directories are gone, or closed to the user.
-        if !matches!(found.status.code(), Some(0 | 1)) {
-            let text = format!("cannot search {} ({})", directory.display(), found.status);
-            return Err(io::Error::other(text));
-        }
-        if let Some(path) = String::from_utf8_lossy(&found.stdout).lines().next() {
-            examples.push(directory.join(path.trim_start_matches("./")));
-        }
+    for directory in [TMP, SHM].map(Path::new) {
+        examples.extend(
+            strays(user, directory)?
+                .first()
+                .map(|path| directory.join(path)),
+        );
     }
     Ok(examples)
+}
+
+/// Returns the relative paths of the files of `user` below the directories of others in `directory`.
+fn strays(user: &FileUser, directory: &Path) -> io::Result<Vec<PathBuf>> {
+    if !directory.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let uid = user.uid;
+    let own = format!("-prune -o -type f -uid {uid} -size +0 -print0");
+    let words =
+        format!("{FIND} {uid} ) -prune -type d -exec find {{}} -xdev -name systemd* {own} ;");
+    let found = command(user, directory, &words).output()?;
+    // 1 says that some directories are gone, or closed to the user.
+    if !matches!(found.status.code(), Some(0 | 1)) {
+        let text = format!("cannot search {} ({})", directory.display(), found.status);
+        return Err(io::Error::other(text));
+    }
+    let paths = found.stdout.split(|byte| *byte == 0);
+    let paths = paths.filter_map(|path| path.strip_prefix(b"./"));
+    Ok(paths.map(|path| path_of(path).into()).collect())
 }
 
 pub(super) fn restore_all(table: &TieTable) {
@@ -258,13 +260,30 @@ impl Request {
         }
     }
 
-    /// Uses at most half of the free space. Returns whether no file or xattr has changed while it was read.
+    /// Archives the user's files below the directories of others, and fails if there are any: he could not create those again.
+    fn save_strays(&self, tmp: &Path, path: &Path) -> io::Result<()> {
+        let strays = strays(&self.user, tmp)?;
+        let Some(example) = strays.first() else {
+            return Ok(());
+        };
+        let mut list = tempfile::tempfile_in(path.parent().unwrap_or(tmp))?;
+        for stray in &strays {
+            list.write_all(&[stray.as_os_str().as_encoded_bytes(), b"\0"].concat())?;
+        }
+        list.rewind()?;
+        let kept = path.with_extension(STRAYS);
+        atomic_file::replace_with(&kept, 0o600, Durability::Full, |archive| {
+            self.archive(tmp, list.into(), archive).map(drop)
+        })?;
+        Err(io::Error::other(format!(
+            "those in other users' directories, such as {}, are not restored; all are in {}",
+            tmp.join(example).display(),
+            kept.display()
+        )))
+    }
+
+    /// Returns whether no file or xattr has changed while it was read.
     fn write(&self, tmp: &Path, archive: &mut File) -> io::Result<bool> {
-        let space = fstatvfs(&*archive)?;
-        let limit = space
-            .blocks_available()
-            .saturating_mul(space.fragment_size())
-            / 2;
         let of_session = OF_THE_SESSION.iter().filter(|_| self.is_runtime);
         let skipped = String::from_iter(
             of_session.map(|name| format!(" -o -path ./{name} -o -path ./{name}.*")),
@@ -276,27 +295,45 @@ impl Request {
         )
         .stdout(Stdio::piped())
         .spawn()?;
+        let list = find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let is_exact = self.archive(tmp, list.into(), archive);
+        let listed = find.wait()?;
+        match listed.success() {
+            true => is_exact,
+            false => is_exact.and(Err(io::Error::other(format!(
+                "cannot list them ({listed})"
+            )))),
+        }
+    }
+
+    /// Writes the files that `list` names, and uses at most half of the free space. Returns whether none has changed meanwhile.
+    fn archive(&self, tmp: &Path, list: Stdio, archive: &mut File) -> io::Result<bool> {
+        let space = fstatvfs(&*archive)?;
+        let limit = space
+            .blocks_available()
+            .saturating_mul(space.fragment_size())
+            / 2;
         let mut tar = command(
             &self.user,
             tmp,
             &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
         )
-        .stdin(find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)
+        .stdin(list)
         .stdout(Stdio::piped())
         .spawn()?;
         let output = tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let copied = io::copy(&mut output.take(limit), archive);
-        let (listed, archived) = (find.wait()?, tar.wait()?);
+        let archived = tar.wait()?;
         if copied? == limit {
             return Err(io::Error::other("the state directory has no room for them"));
         }
         // 1 says that a file has changed meanwhile, which no suspended job has done.
-        if !listed.success() || !matches!(archived.code(), Some(0 | 1)) {
-            return Err(io::Error::other(format!(
-                "cannot archive them (find: {listed}, tar: {archived})"
-            )));
+        match archived.code() {
+            Some(0 | 1) => Ok(archived.success()),
+            _ => Err(io::Error::other(format!(
+                "cannot archive them ({archived})"
+            ))),
         }
-        Ok(archived.success())
     }
 
     fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
@@ -466,6 +503,25 @@ mod tests {
         saved_as(true, old.path(), &path)?.restore(new.path(), &path)?;
         assert_eq!(stored::entries(new.path())?, [new.path().join("job")]);
         assert_eq!(fs::read(new.path().join("job/libpod/file"))?, b"job/libpod");
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_file_in_the_directory_of_another_user_is_kept_in_an_archive() -> io::Result<()> {
+        let (tmp, state) = (tempdir()?, tempdir()?);
+        let path = state.path().join("request");
+        let request = saved(tmp.path(), &path)?;
+        request.save_strays(tmp.path(), &path)?;
+        fs::create_dir(tmp.path().join("other"))?;
+        std::os::unix::fs::chown(tmp.path().join("other"), Some(1), None)?;
+        fs::write(tmp.path().join("other/result"), "kept")?;
+        let error = request.save_strays(tmp.path(), &path).expect_err("a stray");
+        let kept = path.with_extension(STRAYS);
+        assert!(error.to_string().ends_with(&*kept.to_string_lossy()));
+        let words = format!("{TAR} --extract --to-stdout other/result");
+        let mut tar = command(&request.user, tmp.path(), &words);
+        assert_eq!(tar.stdin(File::open(kept)?).output()?.stdout, b"kept");
         Ok(())
     }
 
