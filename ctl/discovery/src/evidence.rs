@@ -82,12 +82,6 @@ impl<'a> Evidence<'a> {
         self.visits_since.is_some_and(|arrival| mtime < arrival) && !self.is_recent(mtime)
     }
 
-    /// Returns whether it is from the service's first minutes. A later read is as likely that of a backup or a web server.
-    pub(crate) fn is_at_start(&self, atime: i64) -> bool {
-        const SECONDS: i64 = 300;
-        self.is_recent(atime) && !self.is_recent(atime.saturating_sub(SECONDS))
-    }
-
     /// Returns whether `directory` has the name of the unit.
     pub(crate) fn is_namesake(&self, directory: &Path) -> bool {
         name_of(directory).trim_start_matches('.') == self.service.prefix()

@@ -831,31 +831,25 @@ fn files_of_root_are_in_doubt_if_a_service_may_have_written_them() {
 fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
     let mut host = Fixture::new();
     host.install("web", "", "/var/www/ /var/www/html/ /var/lib/logrotate/");
-    host.create(0, "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/loaded/1 /data/idle/1 /data/archived/1");
-    let time = |seconds| std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
-    for (path, atime) in [
-        ("/data/loaded/1", 101),
-        ("/data/idle/1", 99),
-        ("/data/archived/1", 9000),
-    ] {
-        let times = fs::FileTimes::new()
-            .set_modified(time(50))
-            .set_accessed(time(atime));
-        let file = fs::File::open(host.place(path));
-        file.and_then(|file| file.set_times(times)).expect("times");
-    }
+    host.create(
+        0,
+        "/root/out/1 /root/.bash_history /var/www/html/1 /var/lib/logrotate/status /data/idle/1",
+    );
+    let file = fs::File::open(host.place("/data/idle/1"));
+    file.and_then(|file| file.set_modified(std::time::UNIX_EPOCH))
+        .expect("a time");
     let started = [(STARTED.0, "100000000")];
     host.start("packaged.service", &[0], &started).has_written = true;
-    assert_eq!(summary(&host.discover("packaged.service")), [""; 0]);
+    let found = host.discover("packaged.service");
+    assert_eq!(summary(&found), [""; 0]);
+    assert_eq!(objects(&found, "data-unclaimed"), [""; 0]);
     let own = host.start("own.service", &[0], &started);
     (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
+    let found = host.discover("own.service");
+    assert_eq!(summary(&found), ["Copied /root/out?"]);
     assert_eq!(
-        summary(&host.discover("own.service")),
-        [
-            "Copied /data/loaded?",
-            "Copied /root/out?",
-            "Copied /var/www/html?"
-        ]
+        objects(&found, "data-unclaimed"),
+        ["/data (its user's)", "/var/www (its user's)"]
     );
 }
 

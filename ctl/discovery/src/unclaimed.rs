@@ -13,10 +13,12 @@ use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
 use crate::service::Service;
+use crate::surroundings::files;
 use crate::system_files;
 use crate::system_files::Signs;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
+use pmig_host::surroundings::StayingFile;
 use pmig_host::workload::DataItem;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -38,6 +40,13 @@ const DISPENSABLE: [&str; 6] = [
     "/var/backups",
     "/var/cache",
     "/var/lib/shells.state",
+];
+/// The host's plumbing and housekeeping keep their state in these entries of `/var/lib` and `/var/spool`, which differ on any two hosts.
+#[rustfmt::skip]
+const OF_THE_PLUMBING: [&str; 24] = [
+    "NetworkManager", "PackageKit", "anacron", "apt-listchanges", "chrony", "cloud", "dhcp", "dhcpcd", "dkms", "fail2ban", "fwupd",
+    "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
+    "smartmontools", "unattended-upgrades", "upower",
 ];
 /// Only what a service's own account has written there counts.
 const SCRATCH: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -68,9 +77,8 @@ struct Area {
 struct DataFile {
     path: PathBuf,
     uid: u32,
-    is_empty: bool,
+    bytes: u64,
     mtime: i64,
-    atime: i64,
 }
 
 impl DataFile {
@@ -78,10 +86,13 @@ impl DataFile {
         Self {
             path,
             uid: inode.uid(),
-            is_empty: inode.len() == 0,
+            bytes: inode.len(),
             mtime: inode.mtime(),
-            atime: inode.atime(),
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.bytes == 0
     }
 }
 
@@ -135,6 +146,7 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
     while let Some(path) = pending.pop() {
         let class = classify(&path);
         if class == Class::Host
+            || path.starts_with("/var") && OF_THE_PLUMBING.contains(&name_of(&path))
             || is_configuration(&path)
             || DISPENSABLE
                 .iter()
@@ -214,111 +226,130 @@ impl Area {
         };
         file.ancestors().skip(1).take_while(is_free).collect()
     }
+}
 
-    /// Returns the outermost free path of a `file` of root or of a person, unless something else accounts for that file.
-    ///
-    /// Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
-    fn unaccounted<'a>(
-        &self,
-        host: &Host,
-        file: &'a DataFile,
-        evidence: &Evidence<'_>,
-        known: &[&Path],
-    ) -> io::Result<Option<&'a Path>> {
-        let around = self.around(&file.path, known);
+/// What becomes of a file that has one of a service's UIDs.
+enum Verdict<'a> {
+    /// This path is plausibly the service's data.
+    InDoubt(&'a Path),
+    /// The service's own code may use this path.
+    Unclaimed(&'a Path),
+    /// The same, but a package may have made the file, and then the destination has it too.
+    Compared(&'a Path),
+    /// Something else accounts for it.
+    Stays,
+}
+
+/// Judges the files of one area.
+struct Judge<'a> {
+    host: &'a Host,
+    area: &'a Area,
+    evidence: &'a Evidence<'a>,
+    known: &'a [&'a Path],
+}
+
+fn is_of_login(file: &Path) -> bool {
+    file.iter().filter_map(OsStr::to_str).any(|name| {
+        OF_A_LOGIN.contains(&name) || name.starts_with('.') && name.ends_with("_history")
+    })
+}
+
+impl<'a> Judge<'a> {
+    fn verdict(&self, file: &'a DataFile) -> io::Result<Verdict<'a>> {
+        let evidence = self.evidence;
+        let around = self.area.around(&file.path, self.known);
+        let is_recent = evidence.is_recent(file.mtime);
+        let is_of_account = !LOGIN_UIDS.contains(&file.uid) && evidence.service.runs_as(file.uid);
+        let claimed = match is_of_account {
+            true => self.claim_of_account(file, &around)?,
+            false => self.claim_by_name(file, &around),
+        };
+        if let Some(path) = claimed {
+            return Ok(Verdict::InDoubt(path));
+        }
+        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
+        let innermost = around.first().copied().unwrap_or(&file.path);
+        if file.is_empty()
+            || is_of_login(&file.path)
+            || evidence.precedes_visit(file.mtime)
+            || !evidence.may_be_its(innermost)
+        {
+            return Ok(Verdict::Stays);
+        }
         let outermost = around.last().copied().unwrap_or(&file.path);
-        let is_of_login = file.path.iter().filter_map(OsStr::to_str).any(|name| {
-            OF_A_LOGIN.contains(&name) || name.starts_with('.') && name.ends_with("_history")
-        });
+        let is_of_package = self.is_of_package(outermost)?;
         let mut extensions = name_of(&file.path).split('.').skip(1);
         let is_loose_archive =
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
-        // Its scripts may have made a directory that it does not list, as a web server's do.
-        let is_of_package = self.is_packaged && !self.path.starts_with("/var/www")
-            || file.path.starts_with("/var/www/html")
-            || self.path.starts_with("/var")
-                && evidence.lists.files(name_of(&self.path)).next().is_some();
-        let is_cleared = evidence.precedes_visit(file.mtime)
-            || file.is_empty
-            || is_of_login
-            || is_loose_archive
-            || is_of_package;
-        if is_cleared || !evidence.may_be_its(around.first().unwrap_or(&outermost)) {
-            return Ok(None);
-        }
-        // A system account's directory is its daemon's.
-        let owner = host.lstat(outermost)?.map(|inode| inode.uid());
-        Ok(owner
-            .filter(|uid| *uid == 0 || LOGIN_UIDS.contains(uid))
-            .map(|_| outermost))
+        // Each login writes hidden files, and timers write in the directories of packages.
+        let is_hidden = |name: &OsStr| name.as_encoded_bytes().starts_with(b".");
+        let is_routine = is_of_package || file.path.iter().any(is_hidden);
+        Ok(if is_recent && evidence.has_written() && !is_routine {
+            let is_home = self.is_home(innermost);
+            Verdict::InDoubt(if is_home { &file.path } else { innermost })
+        } else if self.area.is_scratch || is_loose_archive {
+            Verdict::Stays
+        } else if is_of_package && !is_recent && file.path.to_str().is_some() {
+            Verdict::Compared(outermost)
+        } else {
+            Verdict::Unclaimed(outermost)
+        })
     }
 
-    /// Returns the path to claim if `file`, which has one of the service's UIDs, is plausibly its data.
-    fn claim<'a>(
+    fn is_home(&self, directory: &Path) -> bool {
+        let mut accounts = self.host.accounts.iter();
+        accounts.any(|account| account.home == directory)
+    }
+
+    /// Returns whether the scripts of a package may have filled `directory`. They also make some that it does not list.
+    fn is_of_package(&self, directory: &Path) -> io::Result<bool> {
+        let (area, lists) = (self.area, self.evidence.lists);
+        let is_namesake = lists.files(name_of(&area.path)).next().is_some();
+        let owner = self.host.lstat(directory)?.map(|inode| inode.uid());
+        let is_of_daemon = owner.is_some_and(|uid| uid != 0 && !LOGIN_UIDS.contains(&uid));
+        Ok(area.is_packaged
+            || area.path.starts_with("/var/www")
+            || area.path.starts_with("/var") && is_namesake
+            || is_of_daemon && !area.is_scratch)
+    }
+
+    /// Returns a path above a `file` of root or of a person that has the service's name, or that its program contains.
+    fn claim_by_name(&self, file: &'a DataFile, around: &[&'a Path]) -> Option<&'a Path> {
+        let evidence = self.evidence;
+        let is_recent = evidence.is_recent(file.mtime);
+        let mut around = around.iter().copied().filter(|path| !self.is_home(path));
+        let mut inner = around.clone().take(1).chain([file.path.as_path()]);
+        let is_named =
+            |path: &&Path| evidence.is_namesake(path) && (is_recent || !self.area.is_packaged);
+        around
+            .find(is_named)
+            .or_else(|| inner.find(|path| is_recent && evidence.is_compiled_in(path)))
+            .filter(|_| !file.is_empty())
+    }
+
+    /// Returns the path to claim for a `file` of the service's system account, unless another user of that account has made it.
+    fn claim_of_account(
         &self,
-        host: &Host,
         file: &'a DataFile,
-        evidence: &Evidence<'_>,
-        known: &[&Path],
+        around: &[&'a Path],
     ) -> io::Result<Option<&'a Path>> {
-        let (uid, path) = (file.uid, file.path.as_path());
-        let (mut around, is_recent) = (self.around(path, known), evidence.is_recent(file.mtime));
-        if LOGIN_UIDS.contains(&uid) || !evidence.service.runs_as(uid) {
-            around.retain(|directory| {
-                host.accounts
-                    .iter()
-                    .all(|account| account.home != *directory)
-            });
-            let is_named = |directory: &&Path| {
-                evidence.is_namesake(directory) && (is_recent || !self.is_packaged)
-            };
-            let people = host
-                .accounts
-                .iter()
-                .filter(|account| LOGIN_UIDS.contains(&account.uid));
-            let in_home = people
-                .map(|account| &*account.home)
-                .chain(["/home", "/root"].map(Path::new))
-                .find_map(|home| path.strip_prefix(home).ok());
-            // Each login writes hidden files in a home, and timers write in the directories of packages.
-            let is_hidden = |name: &OsStr| name.as_encoded_bytes().starts_with(b".");
-            let is_routine = in_home.is_some_and(|rest| rest.iter().any(is_hidden))
-                || self.is_packaged && !self.path.starts_with("/var/www");
-            let is_used = match is_recent {
-                true => evidence.has_written(),
-                // An earlier run has written it, and this one has loaded it. Even `relatime` records that first read.
-                false => evidence.is_at_start(file.atime),
-            };
-            let is_unexplained =
-                is_used && !is_routine && evidence.may_be_its(around.first().unwrap_or(&path));
-            let is_written =
-                |path: &&Path| is_unexplained || is_recent && evidence.is_compiled_in(path);
-            let named = around.iter().copied().find(is_named);
-            let mut inner = around.first().copied().into_iter().chain([path]);
-            return Ok(named
-                .or_else(|| inner.find(is_written))
-                .filter(|_| !file.is_empty));
+        let (area, evidence, uid) = (self.area, self.evidence, file.uid);
+        let is_anothers = area.is_packaged
+            && (evidence.is_shared(uid) || !evidence.lists.owners(&file.path).is_empty());
+        let is_written = evidence.is_recent(file.mtime)
+            && (evidence.has_own_code || !evidence.is_shared(uid))
+            && !(area.is_scratch && file.is_empty());
+        if (area.is_scratch || file.is_empty() || is_anothers) && !is_written {
+            return Ok(None);
         }
-        let is_anothers = self.is_packaged
-            && (evidence.is_shared(uid) || !evidence.lists.owners(path).is_empty());
-        let is_its = match self.is_scratch || file.is_empty || is_anothers {
-            true => {
-                is_recent
-                    && (evidence.has_own_code || !evidence.is_shared(uid))
-                    && !(self.is_scratch && file.is_empty)
-            }
-            false => true,
-        };
-        let mut claimed = around.first().copied().unwrap_or(path);
-        for directory in around.into_iter().filter(|_| is_its) {
-            if host
-                .lstat(directory)?
-                .is_some_and(|inode| inode.uid() == uid)
-            {
+        let mut claimed = around.first().copied().unwrap_or(&file.path);
+        for directory in around {
+            let inode = self.host.lstat(directory)?;
+            if inode.is_some_and(|inode| inode.uid() == uid) {
                 claimed = directory;
             }
         }
-        Ok(is_its.then_some(claimed))
+        Ok(Some(claimed))
     }
 }
 
@@ -398,15 +429,25 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Claims in doubt the files outside the `known` paths that are plausibly a service's. Its user's other files, and an area that
-/// is too large, are a risk only for code that no package has: a packaged daemon writes where its settings say.
+/// What the search has found for a service.
+#[derive(Default)]
+pub(crate) struct Unclaimed {
+    /// They are in doubt.
+    pub(crate) claims: Vec<Claim>,
+    pub(crate) risks: Vec<Found>,
+    /// For the destination to compare.
+    pub(crate) files: Vec<StayingFile>,
+}
+
+/// Judges the files of a service's users outside the `known` paths. Those that are not plausibly its data, and an area that is too
+/// large, are a risk only for code that no package has: a packaged daemon writes where its settings say.
 pub(crate) fn of_service(
     host: &Host,
     evidence: &Evidence<'_>,
     known: &[&Path],
-) -> io::Result<(Vec<Claim>, Vec<Found>)> {
+) -> io::Result<Unclaimed> {
     let (lists, service) = (evidence.lists, evidence.service);
-    let (mut claims, mut risks) = (Vec::<Claim>::new(), Vec::new());
+    let (mut claims, mut risks, mut files) = (Vec::<Claim>::new(), Vec::new(), Vec::new());
     let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
@@ -416,8 +457,14 @@ pub(crate) fn of_service(
     let passes = if evidence.has_own_code { 2 } else { 1 };
     let mut areas = areas(host, lists, &reader, passes, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
-    for area in areas {
-        let mut unaccounted = BTreeSet::new();
+    for area in &areas {
+        let judge = Judge {
+            host,
+            area,
+            evidence,
+            known,
+        };
+        let (mut unclaimed, mut compared) = (BTreeSet::new(), Vec::new());
         for file in &area.files {
             let is_candidate = (reader.uids.contains(&file.uid) || service.runs_as(file.uid))
                 && !evidence.holds(&file.path)
@@ -425,26 +472,31 @@ pub(crate) fn of_service(
             if !is_candidate {
                 continue;
             }
-            if let Some(path) = area.claim(host, file, evidence, known)? {
-                let mut claim = Claim::new(path, Sign::Read, REASON);
-                claim.item.doubt = Some(format!("{REASON}, but no setting names it"));
-                claims.push(claim);
-            } else if !area.is_scratch
-                && (file.uid == 0 || LOGIN_UIDS.contains(&file.uid))
-                && !file
-                    .path
-                    .ancestors()
-                    .any(|above| unaccounted.contains(above))
-            {
-                unaccounted.extend(area.unaccounted(host, file, evidence, known)?);
+            match judge.verdict(file)? {
+                Verdict::InDoubt(path) => {
+                    let mut claim = Claim::new(path, Sign::Read, REASON);
+                    claim.item.doubt = Some(format!("{REASON}, but no setting names it"));
+                    claims.push(claim);
+                }
+                Verdict::Compared(directory)
+                    if files.len() + compared.len() < files::MAX_FILES
+                        && file.bytes <= files::MAX_BYTES =>
+                {
+                    compared.push((directory, &file.path));
+                }
+                Verdict::Compared(path) | Verdict::Unclaimed(path) => _ = unclaimed.insert(path),
+                Verdict::Stays => {}
             }
         }
-        unaccounted.retain(|path| !claims.iter().any(|claim| claim.item.covers(path)));
-        risks.extend(
-            unaccounted
-                .iter()
-                .map(|path| Found::at(&DATA_UNCLAIMED, path, "its user's")),
-        );
+        let is_claimed = |path: &Path| claims.iter().any(|claim| claim.item.covers(path));
+        for (directory, path) in compared {
+            if !unclaimed.contains(directory) && !is_claimed(path) {
+                files.extend(files::describe(host, directory, path)?);
+            }
+        }
+        unclaimed.retain(|path| !is_claimed(path));
+        let risk = |path| Found::at(&DATA_UNCLAIMED, path, "its user's");
+        risks.extend(unclaimed.into_iter().map(risk));
         if evidence.has_own_code
             && area.is_complete == Some(false)
             && host
@@ -458,7 +510,11 @@ pub(crate) fn of_service(
             ));
         }
     }
-    Ok((claims, risks))
+    Ok(Unclaimed {
+        claims,
+        risks,
+        files,
+    })
 }
 
 /// Drops what a member of a group has found unclaimed, if another member claims it.
@@ -489,5 +545,9 @@ pub fn reconcile_group(members: &mut [Option<Discovery>]) {
             note.obstacle.code != DATA_UNCLAIMED.code
                 || !claimed.iter().any(|item| is_about(note, item))
         });
+        if let Some(surroundings) = &mut workload.surroundings {
+            let stays = |file: &StayingFile| !claimed.iter().any(|item| item.covers(&file.path));
+            surroundings.files.retain(stays);
+        }
     }
 }

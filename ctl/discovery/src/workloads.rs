@@ -95,12 +95,13 @@ pub(crate) fn service(
             references.has_own_code,
         )?;
         evidence.visits_since = overrides.visits_since;
-        let (doubtful, risks) = unclaimed::of_service(host, &evidence, &known)?;
-        if !doubtful.is_empty() {
-            discovery = facts.settle([claims, doubtful].concat(), overrides)?;
+        let unclaimed = unclaimed::of_service(host, &evidence, &known)?;
+        if !unclaimed.claims.is_empty() {
+            discovery = facts.settle([claims, unclaimed.claims].concat(), overrides)?;
         }
-        discovery.found.extend(risks);
+        discovery.found.extend(unclaimed.risks);
         discovery.references = references;
+        discovery.references.files = unclaimed.files;
     }
     discovery.workload.name = unit.into();
     discovery.workload.unit = Some(unit.into());

@@ -32,6 +32,8 @@ pub struct Surroundings {
     pub accounts: Vec<Account>,
     /// What it needs of the installed software.
     pub software: Software,
+    /// The files of other packages' directories that its own code may use.
+    pub files: Vec<StayingFile>,
     /// A checksum of the configuration and scripts that name those accounts and that software.
     pub checksum: u32,
     /// The scheduled jobs that use it or its data.
@@ -186,6 +188,17 @@ pub struct Software {
     pub versions: BTreeMap<String, String>,
     /// Locales, as `locale -a` names them.
     pub locales: BTreeSet<String>,
+}
+
+/// A file that stays on the source, and that the destination must have too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StayingFile {
+    /// What the administrator would name to take it along.
+    pub directory: PathBuf,
+    /// Its absolute path.
+    pub path: PathBuf,
+    /// The digest of its contents.
+    pub digest: String,
 }
 
 /// A scheduled job that depends on a workload.

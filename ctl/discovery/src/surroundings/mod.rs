@@ -6,6 +6,7 @@
 
 mod accounts;
 mod comparison;
+pub(crate) mod files;
 mod jobs;
 mod neighbours;
 mod peers;
@@ -39,6 +40,7 @@ use pmig_host::logs::Log;
 use pmig_host::surroundings::Account;
 use pmig_host::surroundings::Endpoint;
 use pmig_host::surroundings::Software;
+use pmig_host::surroundings::StayingFile;
 use pmig_host::surroundings::Surroundings;
 use pmig_host::workload::Workload;
 use pmig_runtime::systemd::manager;
@@ -62,6 +64,8 @@ pub struct References {
     checksum: u32,
     /// Whether it runs code that no package has, whose needs pmig cannot know.
     pub(crate) has_own_code: bool,
+    /// The files that such code may use, and that stay.
+    pub(crate) files: Vec<StayingFile>,
 }
 
 impl References {
@@ -80,6 +84,7 @@ impl References {
             peers: Wanted::of_service(service.unit, &texts, has_own_code),
             checksum: texts.checksum(),
             has_own_code,
+            files: Vec::new(),
             accounts: accounts::of(host, service, &texts)?,
             software: software::of(host, catalog, service, &findings.family, &texts)?,
         })
@@ -208,6 +213,7 @@ fn survey(
             ports,
             accounts: references.accounts,
             software,
+            files: references.files,
             checksum: references.checksum,
             jobs: jobs::using(host, &scheduled_jobs(host)?, workload)?,
             commands,
@@ -327,6 +333,7 @@ pub fn compare(
         let (accounts, software) = comparison.expected();
         let mut found = software::compare(host, &[], &software)?;
         found.extend(accounts::compare(accounts)?);
+        found.extend(files::compare(host, comparison)?);
         if !comparison.source.ports.is_empty() || !comparison.source.outgoing.is_empty() {
             found.extend(comparison.firewall(&Firewall::load()?, moving));
         }

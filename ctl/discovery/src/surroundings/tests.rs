@@ -615,3 +615,67 @@ fn a_container_that_its_user_moves_has_its_peers_and_jobs_compared() -> io::Resu
     }
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn own_code_needs_the_files_of_its_user_in_the_directories_of_packages() -> io::Result<()> {
+    let made =
+        "/var/www/html/index.html /var/lib/tool/state /var/lib/unlisted/state /var/lib/db/upgraded";
+    let [mut source, destination] = [(); 2].map(|()| {
+        let host = Fixture::new();
+        host.install("tool", "", "/var/lib/tool/ /var/lib/logrotate/");
+        host.install("unlisted", "", "/usr/bin/unlisted");
+        host.create(107, "/var/lib/db/");
+        host.create(0, made);
+        host
+    });
+    source.write("/var/lib/logrotate/status", "of the host");
+    application(&mut source, "true");
+    let refusals = |is_home: bool| {
+        let found = source.discover(APP);
+        let (workload, former) = (Workload::default(), Surroundings::default());
+        assert!(found
+            .found
+            .iter()
+            .all(|own| own.obstacle.code != "data-unclaimed"));
+        let surroundings = Surroundings {
+            files: found.references.files,
+            ..Surroundings::default()
+        };
+        let comparison = Comparison {
+            former: is_home.then_some(&former),
+            ..outward(&workload, &surroundings)
+        };
+        let found = files::compare(&destination.host(), comparison)?;
+        io::Result::Ok(Vec::from_iter(found.into_iter().map(|risk| risk.object)))
+    };
+    assert_eq!(refusals(false)?, [""; 0]);
+    source.write("/var/www/html/index.html", "a report");
+    source.create(0, "/var/lib/db/metrics /var/lib/tool/1 /var/lib/tool/2");
+    let found = refusals(false)?;
+    assert_eq!(
+        found[0],
+        "/var/lib/db (the destination lacks /var/lib/db/metrics)"
+    );
+    assert!(found[1].starts_with("/var/lib/tool (the destination lacks"));
+    assert_eq!(
+        found[2..],
+        ["/var/www (the destination has another /var/www/html/index.html)"]
+    );
+    assert_eq!(refusals(true)?, [""; 0]);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn own_code_with_a_shared_account_needs_what_that_has_written_for_a_package() {
+    let mut host = web_server();
+    host.install("wiki", "", "/var/lib/wiki/ /var/lib/wiki/pages/");
+    host.create(33, "/var/lib/wiki/pages/1");
+    host.start("php8.4-fpm.service", &[0, 33], &[]);
+    let files = host.discover("php8.4-fpm.service").references.files;
+    assert_eq!(
+        Vec::from_iter(files.iter().map(|file| file.path.to_str())),
+        [Some("/var/lib/wiki/pages/1")]
+    );
+}
