@@ -18,10 +18,12 @@ use crate::kx::netlink::Failure;
 use crate::kx::netlink::Handler;
 use crate::kx::netlink::Reply;
 use crate::kx::netlink::Request;
+use crate::kx::netlink::SocketId;
 use crate::kx::prelude::*;
 use crate::kx::restart;
 use crate::kx::socket::Socket;
 use crate::kx::table;
+use crate::kx::task::PidNamespace;
 use crate::kx::task::Task;
 use crate::kx::timer;
 use crate::kx::unix::UnixRef;
@@ -64,7 +66,7 @@ fn any_session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
 /// Returns the session that the request names, which the sender's socket must own.
 fn session(request: &Request<'_>) -> Result<Arc<Session>, Failure> {
     let session = any_session(request)?;
-    session.require_owner(request.port())?;
+    session.require_owner(request.sender())?;
     Ok(session)
 }
 
@@ -126,7 +128,7 @@ fn hello(request: &Request<'_>) -> Result<(), Failure> {
 fn session_new(request: &Request<'_>) -> Result<(), Failure> {
     let role = Role::from_wire(request.u8(Attribute::Role)?)
         .ok_or_else(|| Failure::new(EINVAL, format_args!("no such role")))?;
-    let id = Session::open(request.port(), role, request.array(Attribute::Migration)?)?;
+    let id = Session::open(request.sender(), role, request.array(Attribute::Migration)?)?;
     Ok(Reply::new(request, 64)?
         .put(Attribute::Session, &id.to_ne_bytes())?
         .send()?)
@@ -272,6 +274,12 @@ fn ports<'a>(request: &'a Request<'_>) -> Result<Option<&'a [u8]>, Failure> {
 fn guard(request: &Request<'_>) -> Result<(), Failure> {
     /// Each packet of the host passes all of them.
     const MAX_HOLDS: usize = 256;
+    if !PidNamespace::current()?.is_initial() {
+        return Err(Failure::new(
+            EPERM,
+            format_args!("a container cannot guard the reboot of its host"),
+        ));
+    }
     let Some(ports) = ports(request)? else {
         // They pass on the packets that they have queued.
         drop(table::with_guard(|holds| {
@@ -420,14 +428,7 @@ fn survey(request: &Request<'_>) -> Result<Dump, Failure> {
         subjects.push((task, None), GFP_KERNEL)?;
     }
     let (records, _) = capture::capture(&subjects, &mut [], &[])?;
-    // A process that has lost its PID cannot be identified in the records.
-    match tasks.iter().any(|task| task.global_tgid() == 0) {
-        true => Err(Failure::new(
-            ESRCH,
-            format_args!("a process exited during the survey"),
-        )),
-        false => Ok(Dump::records(records)),
-    }
+    Ok(Dump::records(records))
 }
 
 fn capture_session(request: &Request<'_>) -> Result<Dump, Failure> {
@@ -442,7 +443,7 @@ fn status() -> Result<Dump, Failure> {
     for session in Session::all()? {
         let inner = session.inner.lock();
         let first = inner.members.first();
-        let pid = first.map_or(0, |member| member.leader.global_tgid());
+        let pid = first.map_or(0, |member| member.leader.host_tgid());
         let parks = inner.members.iter().map(|member| member.parks.len());
         let threads = u32::try_from(parks.sum::<usize>()).unwrap_or(u32::MAX);
         let values: [(Attribute, &[u8]); 7] = [
@@ -483,7 +484,7 @@ impl Handler for Channel {
             Command::Kill => session(request)?.kill(),
             Command::Harvest => probe_restart_block(request),
             Command::Vessel => vessel(request),
-            Command::Adopt => any_session(request)?.adopt(request.port()),
+            Command::Adopt => any_session(request)?.adopt(request.sender()),
             Command::Hold => session(request)?.hold_back(addresses(request)?, ports(request)?),
             Command::Guard => guard(request),
             Command::Socket => {
@@ -537,7 +538,7 @@ impl Handler for Channel {
         }
     }
 
-    fn closed(port: u32) {
-        Session::owner_gone(port);
+    fn closed(socket: SocketId) {
+        Session::owner_gone(socket);
     }
 }

@@ -187,7 +187,7 @@ fn cannot_end(leader: &Task) -> Failure {
         EBUSY,
         format_args!(
             "the leader of process {} does not finish exiting",
-            leader.global_tgid()
+            leader.host_tgid()
         ),
     )
 }
@@ -197,7 +197,7 @@ fn cannot_wait(leader: &Task) -> Failure {
         EBUSY,
         format_args!(
             "process {} is a vfork child that has not called execve yet",
-            leader.global_tgid()
+            leader.host_tgid()
         ),
     )
 }
@@ -216,13 +216,13 @@ fn cannot_park(park: &Park) -> Failure {
         EBUSY,
         format_args!(
             "thread {} ({name}) cannot be frozen where it is now",
-            park.task().global_tid()
+            park.task().host_tid()
         ),
     )
 }
 
 fn ended(leader: &Task) -> Failure {
-    let pid = leader.global_tgid();
+    let pid = leader.host_tgid();
     Failure::new(ESRCH, format_args!("process {pid} exited or called execve"))
 }
 
@@ -233,7 +233,7 @@ pub(crate) fn refuse_stopped(subjects: &[Subject]) -> Result<(), Failure> {
     match parks().find(|park| park.state() == ParkState::Queued) {
         None => Ok(()),
         Some(park) => {
-            let tid = park.task().global_tid();
+            let tid = park.task().host_tid();
             thaw::release(parks());
             Err(Failure::new(
                 EBUSY,

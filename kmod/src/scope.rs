@@ -6,30 +6,31 @@
 //! right to read belongs to the owner's socket and the migration. It is granted by a `Freeze` of a process that no
 //! other session had claimed.
 
+use crate::kx::netlink::SocketId;
 use crate::kx::prelude::*;
 use crate::kx::table;
 use crate::kx::task::Task;
 
 /// The processes of the latest migration for which one socket has frozen any.
 pub(crate) struct Scope {
-    port: u32,
+    socket: SocketId,
     migration: [u8; 16],
     leaders: KVVec<Task>,
 }
 
-/// Adds processes to a migration of the socket `port`.
-pub(crate) fn extend(port: u32, migration: [u8; 16], leaders: &[Task]) -> Result {
+/// Adds processes to a migration of `socket`.
+pub(crate) fn extend(socket: SocketId, migration: [u8; 16], leaders: &[Task]) -> Result {
     table::with_scopes(|scopes| {
-        scopes.retain(|scope| scope.port != port || scope.migration == migration);
-        if scopes.iter().all(|scope| scope.port != port) {
+        scopes.retain(|scope| scope.socket != socket || scope.migration == migration);
+        if scopes.iter().all(|scope| scope.socket != socket) {
             let scope = Scope {
-                port,
+                socket,
                 migration,
                 leaders: KVVec::new(),
             };
             scopes.push(scope, GFP_KERNEL)?;
         }
-        let scope = scopes.iter_mut().find(|scope| scope.port == port);
+        let scope = scopes.iter_mut().find(|scope| scope.socket == socket);
         let known = &mut scope.ok_or(EINVAL)?.leaders;
         known.retain(|leader| leader.thread_count() != 0);
         for leader in leaders {
@@ -41,16 +42,16 @@ pub(crate) fn extend(port: u32, migration: [u8; 16], leaders: &[Task]) -> Result
     })
 }
 
-/// Whether a process belongs to a migration of the socket `port`.
-pub(crate) fn contains(port: u32, migration: [u8; 16], leader: &Task) -> bool {
+/// Whether a process belongs to a migration of `socket`.
+pub(crate) fn contains(socket: SocketId, migration: [u8; 16], leader: &Task) -> bool {
     table::with_scopes(|scopes| {
-        let is_own = |scope: &&Scope| scope.port == port && scope.migration == migration;
+        let is_own = |scope: &&Scope| scope.socket == socket && scope.migration == migration;
         let own = scopes.iter().find(is_own);
         own.is_some_and(|scope| scope.leaders.contains(leader))
     })
 }
 
-/// The socket `port` was closed.
-pub(crate) fn forget(port: u32) {
-    table::with_scopes(|scopes| scopes.retain(|scope| scope.port != port));
+/// Forgets the migration of a closed socket.
+pub(crate) fn forget(socket: SocketId) {
+    table::with_scopes(|scopes| scopes.retain(|scope| scope.socket != socket));
 }

@@ -23,11 +23,13 @@ use crate::kx::inet::MigratingSocket;
 use crate::kx::module::ModuleRef;
 use crate::kx::netlink::announce;
 use crate::kx::netlink::Failure;
+use crate::kx::netlink::SocketId;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
 use crate::kx::park::TaskRequest;
 use crate::kx::prelude::*;
 use crate::kx::table;
+use crate::kx::task::PidNamespace;
 use crate::kx::task::Task;
 use crate::kx::watch::Watch;
 use crate::resources::inet;
@@ -145,8 +147,10 @@ pub(crate) struct Session {
     pub(crate) id: u32,
     pub(crate) migration: [u8; 16],
     pub(crate) role: Role,
-    /// Port ID of the owner's socket, 0 for none.
-    owner: Atomic<u32>,
+    /// The [`SocketId`] of its owner.
+    owner: Atomic<u64>,
+    /// That of its first owner. Callers in others do not see the session.
+    namespace: PidNamespace,
     /// Pages received for its vessels, over all streams.
     pub(crate) received: Atomic<u64>,
     #[pin]
@@ -159,6 +163,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    fn owner(&self) -> SocketId {
+        SocketId(self.owner.load(Relaxed))
+    }
+
     /// Performs the action of a transition and enters its state.
     fn apply(&self, inner: &mut Inner, next: core_session::Session, action: Action) {
         match action {
@@ -205,7 +213,7 @@ impl Session {
         }
     }
 
-    /// Multicasts the session's state. A listener that misses the event for lack of memory can still query it.
+    /// Multicasts the session's state to the host, with its PID there. A listener that misses the event can still query it.
     fn announce(&self, inner: &Inner) {
         let pid = inner
             .members
@@ -245,7 +253,7 @@ impl Session {
     /// Lets later sessions of the same migration read these processes while they run.
     fn add_to_scope(&self, leaders: &[Task]) -> Result<(), Failure> {
         if self.role == Role::Source {
-            scope::extend(self.owner.load(Relaxed), self.migration, leaders)?;
+            scope::extend(self.owner(), self.migration, leaders)?;
         }
         Ok(())
     }
@@ -253,7 +261,7 @@ impl Session {
     /// Returns whether a process whose memory is to be sent is running. Fails if it is not part of the migration.
     pub(crate) fn is_running(&self, leader: &Task) -> Result<bool, Failure> {
         let member = self.inner.lock().member(leader).map(Member::is_frozen);
-        let owner = self.owner.load(Relaxed);
+        let owner = self.owner();
         match (self.role, member) {
             (Role::Source, Ok(is_frozen)) => Ok(!is_frozen),
             (Role::Source, Err(_)) if scope::contains(owner, self.migration, leader) => Ok(true),

@@ -6,7 +6,6 @@ use super::subject::QuiescentTask;
 use super::task::Task;
 use crate::kx::prelude::*;
 use core::ptr;
-use kernel::bindings;
 
 /// `AUDIT_UID_UNSET`
 const UNSET: u32 = u32::MAX;
@@ -30,9 +29,7 @@ pub(crate) fn login(task: &Task) -> Option<(u32, u32)> {
 /// Copies the login UID and audit session ID of `donor`, a thread of the calling process, to `task`. Going through a
 /// donor means that the kernel has checked and logged the login UID, and has chosen the session ID.
 pub(crate) fn inherit(task: &QuiescentTask<'_>, donor: &Task) -> Result {
-    // SAFETY: The current task is alive, and its thread group does not change.
-    let caller = unsafe { (*bindings::get_current()).tgid };
-    if donor.global_tgid() != caller as u32 {
+    if !donor.is_in_current_process() {
         return Err(EPERM);
     }
     let (uid, session) = read(donor);

@@ -155,8 +155,9 @@ impl Task {
                 flags |= PROCESS_KEYRING;
             }
         });
+        // In this order, a thread that is released meanwhile has no TID at all.
+        thread.host_tid.set(self.host_tid());
         thread.tid.set(self.own_tid());
-        thread.host_tid.set(self.global_tid());
         thread.flags.set(flags);
         thread.policy.set(read_once!(raw, policy));
         thread.priority.set(read_once!(raw, rt_priority));

@@ -79,10 +79,9 @@ impl Task {
 
     /// Returns the facts of the process that this task leads, except those of its threads and its mm.
     pub(crate) fn process_facts(&self) -> u64 {
-        let raw = self.raw();
         let signal = self.signal();
         let found = [
-            (facts::INIT, read_once!(raw, tgid) == 1),
+            (facts::INIT, self.host_tgid() == 1),
             (facts::VFORK_CHILD, self.is_vfork_child()),
             (facts::IO_URING, ring::has_work(self)),
             (facts::POSIX_TIMER, !timer::are_movable(self)),

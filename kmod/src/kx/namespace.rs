@@ -53,7 +53,8 @@ impl Task {
                 .set((*proxy.uts_ns.cast::<btf::uts_namespace>()).ns.inum);
             all.ipc
                 .set((*proxy.ipc_ns.cast::<btf::ipc_namespace>()).ns.inum);
-            all.net.set((*sys::pmig_net_to_ns_common(proxy)).inum);
+            all.net
+                .set((*sys::pmig_net_to_ns_common(proxy.net_ns)).inum);
             all.pid_for_children
                 .set((*proxy.pid_ns_for_children).ns.inum);
             all.cgroup.set((*proxy.cgroup_ns).ns.inum);

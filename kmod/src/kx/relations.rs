@@ -297,7 +297,7 @@ impl<'a> Relations<'a> {
             let mut zombie = Zombie::new_zeroed();
             let [parent_pid, parent_tid] = task.own_parent();
             zombie.pid.set(task.own_tgid());
-            zombie.host_pid.set(task.global_tgid());
+            zombie.host_pid.set(task.host_tgid());
             zombie.parent_pid.set(parent_pid);
             zombie.parent_tid.set(parent_tid);
             (zombie.group, zombie.session, zombie.outside) = self.numbers(task);

@@ -22,6 +22,7 @@ use kernel::time::Msecs;
 use list::Threads;
 
 pub(super) use flags::Flag;
+pub(crate) use pid::PidNamespace;
 
 /// A reference to a task. Its PIDs are reported in one chosen PID namespace among those that it is in.
 #[derive(Clone)]
@@ -29,6 +30,21 @@ pub(crate) struct Task {
     task: ARef<kernel::task::Task>,
     /// The depth of that namespace (`level` of `struct pid_namespace`).
     level: u32,
+    /// See [`Self::host_tgid`]. The kernel forgets it when the task is released.
+    host_tgid: u32,
+}
+
+/// Returns a PID of `task` in the PID namespace of the current task, or 0 if it has none there.
+pub(super) fn number_for_caller(task: Live<'_, bindings::task_struct>, of: PidType) -> u32 {
+    // SAFETY: The task is valid by the invariant of `Live`, and the current task keeps its namespace until it is released.
+    let number = unsafe {
+        let _guard = rcu::read_lock();
+        // An interrupt may come after that.
+        NonNull::new(bindings::task_active_pid_ns(bindings::get_current())).map(|namespace| {
+            bindings::__task_pid_nr_ns(task.as_ptr(), of as bindings::pid_type, namespace.as_ptr())
+        })
+    };
+    number.map_or(0, |number| u32::try_from(number).unwrap_or(0))
 }
 
 /// Addresses of the structures that a thread may have unshared from its process, for identity comparisons.
@@ -68,19 +84,26 @@ impl Task {
         };
         // SAFETY: The reference was just counted.
         let task = unsafe { ARef::from_raw(NonNull::new(task)?.cast()) };
-        let mut task = Self { task, level: 0 };
+        let mut task = Self {
+            task,
+            level: 0,
+            host_tgid: 0,
+        };
         task.level = task.own_level();
-        Some(task)
+        task.host_tgid = number_for_caller(task.raw(), PidType::Process);
+        (task.host_tgid != 0).then_some(task)
     }
 
     /// Takes a reference to a task that RCU or another reference keeps alive. It reports PIDs in the same namespace as
     /// `self`.
     pub(super) fn beside(&self, task: Live<'_, bindings::task_struct>) -> Self {
+        let host_tgid = number_for_caller(task, PidType::Process);
         // SAFETY: The task is valid by the invariant of `Live`, and `kernel::task::Task` is a transparent wrapper of it.
         let task = ARef::from(unsafe { &*task.as_ptr().cast::<kernel::task::Task>() });
         Self {
             task,
             level: self.level,
+            host_tgid,
         }
     }
 
@@ -213,14 +236,19 @@ impl Task {
         (leader.is_exiting() && !self.is_exiting()).then_some(leader)
     }
 
-    /// ID of the thread group in the initial PID namespace.
+    /// Returns its TGID in the initial PID namespace, as the kernel's own structures have it.
     pub(crate) fn global_tgid(&self) -> u32 {
         read_once!(self.raw(), tgid) as u32
     }
 
-    /// ID in the initial PID namespace.
-    pub(crate) fn global_tid(&self) -> u32 {
-        read_once!(self.raw(), pid) as u32
+    /// Returns its TGID in the PID namespace of the caller that has found it. For an agent in a container, that is the host.
+    pub(crate) fn host_tgid(&self) -> u32 {
+        self.host_tgid
+    }
+
+    /// Returns its TID in the caller's PID namespace; 0 once it has been released.
+    pub(crate) fn host_tid(&self) -> u32 {
+        number_for_caller(self.raw(), PidType::Thread)
     }
 
     /// Returns a PID of `task` in the namespace in which `self` reports PIDs, or 0 if it has none there.

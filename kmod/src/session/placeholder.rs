@@ -39,7 +39,7 @@ impl Session {
                 format_args!("only a new destination session takes a placeholder"),
             ));
         }
-        if leader.is_kernel_thread() || leader.own_tgid() != 1 || leader.global_tgid() == 1 {
+        if leader.is_kernel_thread() || leader.own_tgid() != 1 || leader.host_tgid() == 1 {
             return Err(Failure::new(
                 EPERM,
                 format_args!("only the init of a container is a placeholder"),

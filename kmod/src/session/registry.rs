@@ -8,8 +8,10 @@ use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
 use crate::kx::module::ModuleRef;
 use crate::kx::netlink::Failure;
+use crate::kx::netlink::SocketId;
 use crate::kx::prelude::*;
 use crate::kx::table;
+use crate::kx::task::PidNamespace;
 use crate::kx::task::Task;
 use crate::scope;
 use kernel::new_mutex;
@@ -26,16 +28,17 @@ static NEXT_ID: Atomic<u32> = Atomic::new(1);
 
 impl Session {
     /// Opens a session for the socket `owner`.
-    pub(crate) fn open(owner: u32, role: Role, migration: [u8; 16]) -> Result<u32, Failure> {
+    pub(crate) fn open(owner: SocketId, role: Role, migration: [u8; 16]) -> Result<u32, Failure> {
         let id = NEXT_ID.fetch_add(1, Relaxed).max(1);
         let core = core_session::Session::new(role);
-        let module = ModuleRef::new()?;
+        let (module, namespace) = (ModuleRef::new()?, PidNamespace::current()?);
         let session = Arc::pin_init(
             pin_init!(Self {
                 id,
                 migration,
                 role,
-                owner: Atomic::new(owner),
+                owner: Atomic::new(owner.0),
+                namespace,
                 received: Atomic::new(0),
                 inner <- new_mutex!(Inner {
                     core,
@@ -60,17 +63,19 @@ impl Session {
         })
     }
 
-    /// The session with this ID.
+    /// Returns the session with this ID in the caller's PID namespace.
     pub(crate) fn find(id: u32) -> Result<Arc<Self>, Failure> {
-        table::with(|sessions| sessions.iter().find(|session| session.id == id).cloned())
+        let namespace = PidNamespace::current()?;
+        let is_wanted = |session: &&Arc<Self>| session.id == id && session.namespace == namespace;
+        table::with(|sessions| sessions.iter().find(is_wanted).cloned())
             .ok_or_else(|| Failure::new(ENOENT, format_args!("there is no session {id}")))
     }
 
-    /// Fails unless the socket `port` owns it.
-    pub(crate) fn require_owner(&self, port: u32) -> Result<(), Failure> {
-        match self.owner.load(Relaxed) {
-            owner if owner == port => Ok(()),
-            0 => Err(Failure::new(
+    /// Fails unless `socket` owns it.
+    pub(crate) fn require_owner(&self, socket: SocketId) -> Result<(), Failure> {
+        match self.owner() {
+            owner if owner == socket => Ok(()),
+            SocketId::NONE => Err(Failure::new(
                 EPERM,
                 format_args!("nobody owns the session: it has to be adopted first"),
             )),
@@ -81,11 +86,12 @@ impl Session {
         }
     }
 
-    /// All sessions.
+    /// Returns the sessions of the caller's PID namespace. An agent would take those of another for leftovers of its own.
     pub(crate) fn all() -> Result<KVVec<Arc<Self>>> {
+        let namespace = PidNamespace::current()?;
         table::with(|sessions| {
             let mut all = KVVec::with_capacity(sessions.len(), GFP_KERNEL)?;
-            for session in sessions.iter() {
+            for session in sessions.iter().filter(|own| own.namespace == namespace) {
                 all.push(session.clone(), GFP_KERNEL)?;
             }
             Ok(all)
@@ -111,7 +117,7 @@ impl Session {
                 if let Some(leader) = leaders.iter().find(is_claimed) {
                     return Err(Failure::new(
                         EBUSY,
-                        format_args!("another session holds process {}", leader.global_tgid()),
+                        format_args!("another session holds process {}", leader.host_tgid()),
                     ));
                 }
             }
@@ -134,25 +140,25 @@ impl Session {
         }
     }
 
-    /// Makes `port` the owner of a committed session that has none.
-    pub(crate) fn adopt(&self, port: u32) -> Result<(), Failure> {
+    /// Makes `socket` the owner of a committed session that has none.
+    pub(crate) fn adopt(&self, socket: SocketId) -> Result<(), Failure> {
         let mut inner = self.inner.lock();
         let (next, action) = inner.ask(Event::Adopt)?;
-        self.owner.store(port, Relaxed);
+        self.owner.store(socket.0, Relaxed);
         self.apply(&mut inner, next, action);
         Ok(())
     }
 
-    /// Handles the release of the socket `port`.
-    pub(crate) fn owner_gone(port: u32) {
-        scope::forget(port);
+    /// Handles the release of `socket`.
+    pub(crate) fn owner_gone(socket: SocketId) {
+        scope::forget(socket);
         // One at a time, so that nothing has to be allocated: this cannot fail.
         while let Some(session) = table::with(|sessions| {
-            let owned = |session: &&Arc<Self>| session.owner.load(Relaxed) == port;
+            let owned = |session: &&Arc<Self>| session.owner() == socket;
             sessions.iter().find(owned).cloned()
         }) {
             let mut inner = session.inner.lock();
-            session.owner.store(0, Relaxed);
+            session.owner.store(SocketId::NONE.0, Relaxed);
             let Ok((next, action)) = inner.ask(Event::OwnerGone) else {
                 continue;
             };
@@ -160,6 +166,19 @@ impl Session {
             session.apply(&mut inner, next, action);
             if held && next.state == SessionState::Ended {
                 pr_info!("the owner of session {} is gone: undone\n", session.id);
+            }
+        }
+        Self::end_unreachable();
+    }
+
+    /// Ends the committed sessions of containers that have stopped. Their tasks are dead, and no agent could adopt them.
+    fn end_unreachable() {
+        let is_unreachable =
+            |own: &&Arc<Self>| own.owner() == SocketId::NONE && own.namespace.has_ended();
+        while let Some(session) = table::with(|all| all.iter().find(is_unreachable).cloned()) {
+            // It fails only if another caller is ending the session.
+            if session.kill().is_err() {
+                break;
             }
         }
     }

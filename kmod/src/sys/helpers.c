@@ -354,9 +354,14 @@ struct file_lock_context *pmig_locks_inode_context(struct inode *inode)
 	return locks_inode_context(inode);
 }
 
-int pmig_genlmsg_unicast(struct sk_buff *skb, u32 port)
+int pmig_genlmsg_unicast(struct net *net, struct sk_buff *skb, u32 port)
 {
-	return genlmsg_unicast(&init_net, skb, port);
+	return genlmsg_unicast(net, skb, port);
+}
+
+struct net *pmig_genl_info_net(const struct genl_info *info)
+{
+	return genl_info_net(info);
 }
 
 const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb)
@@ -542,9 +547,9 @@ int pmig_genlmsg_multicast(const struct genl_family *family, struct sk_buff *skb
 	return genlmsg_multicast(family, skb, port, group, flags);
 }
 
-struct ns_common *pmig_net_to_ns_common(const struct nsproxy *proxy)
+struct ns_common *pmig_net_to_ns_common(struct net *net)
 {
-	return to_ns_common(proxy->net_ns);
+	return to_ns_common(net);
 }
 
 void *pmig_page_address(const struct page *page)

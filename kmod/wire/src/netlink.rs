@@ -6,6 +6,9 @@
 //! `CAP_SYS_PTRACE` too. A session is owned by the socket that created it. When that socket closes, a source session
 //! thaws its tasks and a destination session kills its vessels. A committed session instead waits for another socket to
 //! adopt it.
+//!
+//! The family exists in every network namespace. PIDs are those of the caller's PID namespace, and it sees only the sessions that
+//! were opened there, so an agent in a container takes that for its host. Events go to the initial namespaces.
 
 use crate::define::wire_enum;
 

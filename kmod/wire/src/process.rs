@@ -88,7 +88,7 @@ wire_struct! {
     pub struct Process, size = 76 {
         /// Its PID.
         pub pid: U32,
-        /// PID in the initial namespace of the capturing host; 0 is never one.
+        /// PID in the namespace of the capturing agent; 0 is never one.
         pub host_pid: U32,
         /// The parent's PID, 0 if outside.
         pub parent_pid: U32,
@@ -174,7 +174,7 @@ wire_struct! {
     pub struct Zombie, size = 60 {
         /// Its PID.
         pub pid: U32,
-        /// Its PID in the initial namespace of the capturing host.
+        /// Its PID in the namespace of the capturing agent.
         pub host_pid: U32,
         /// As [`Process::parent_pid`]; the parent is described in the same stream.
         pub parent_pid: U32,

@@ -49,7 +49,7 @@ wire_struct! {
     pub struct Thread, size = 144 {
         /// TID of the thread.
         pub tid: U32,
-        /// TID in the initial namespace of the capturing host.
+        /// TID in the namespace of the capturing agent.
         pub host_tid: U32,
         /// [`RESTORE_MASK`], [`RESET_ON_FORK`], [`NO_NEW_PRIVS`], [`PINNED`], [`THREAD_KEYRING`], [`PROCESS_KEYRING`], [`NO_TSC`],
         /// [`NO_CPUID`], [`speculation`].

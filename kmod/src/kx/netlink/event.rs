@@ -15,9 +15,10 @@ use pmig_wire::netlink::Command;
 /// Room for the attributes of an event, bytes.
 const EVENT_BYTES: usize = 128;
 
-/// Sends an event to the multicast group. May sleep. Having no listeners is not an error.
+/// Sends an event to the multicast group in the initial network namespace. May sleep. Having no listeners is not an error.
 pub(crate) fn announce(attributes: &[(Attribute, &[u8])]) -> Result {
     let nobody = RequestOrigin {
+        net: core::ptr::null_mut(),
         port: 0,
         sequence: 0,
         command: Command::Event,

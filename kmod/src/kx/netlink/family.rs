@@ -4,13 +4,13 @@
 
 use super::Handler;
 use super::Parsed;
+use super::SocketId;
 use crate::kx::compat;
 use crate::kx::deferred;
 use crate::kx::prelude::*;
 use crate::sys;
 use core::cell::UnsafeCell;
 use core::mem::MaybeUninit;
-use core::ptr;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::ffi::c_int;
@@ -171,11 +171,9 @@ unsafe extern "C" fn notified<H: Handler>(
     if event == bindings::NETLINK_URELEASE as c_ulong {
         // SAFETY: The event comes with a netlink_notify (net/netlink/af_netlink.c).
         let notify = unsafe { &*data.cast::<bindings::netlink_notify>() };
-        // The family lives in the initial network namespace only.
-        let is_ours = notify.protocol == bindings::NETLINK_GENERIC as c_int
-            && ptr::eq(notify.net, ptr::addr_of!(bindings::init_net));
-        if is_ours {
-            H::closed(notify.portid);
+        if notify.protocol == bindings::NETLINK_GENERIC as c_int {
+            // SAFETY: The socket that is being released keeps its namespace.
+            H::closed(unsafe { SocketId::new(notify.net, notify.portid) });
         }
     }
     bindings::NOTIFY_DONE as c_int
@@ -258,6 +256,8 @@ unsafe fn write_tables<H: Handler>() {
         (*family).resv_start_op = Command::Adopt as u8 + 1;
         // Requests of different agents, and the streams of one agent, run in parallel.
         (*family).set_parallel_ops(1);
+        // An agent may run in a container. `is_allowed` still asks for capabilities in the initial user namespace.
+        (*family).set_netnsok(1);
         (*family).module = compat::this_module();
         (*TABLES.notifier()).notifier_call = Some(notified::<H>);
     }

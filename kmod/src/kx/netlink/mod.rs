@@ -6,6 +6,7 @@
 //! (include/net/genetlink.h).
 
 use crate::kx::prelude::*;
+use crate::sys;
 use core::fmt::Write;
 use core::ptr;
 use kernel::bindings;
@@ -32,8 +33,26 @@ pub(crate) trait Handler {
     fn request(request: &Request<'_>) -> Result<(), Failure>;
     /// Builds the contents of a dump.
     fn dump(request: &Request<'_>) -> Result<Dump, Failure>;
-    /// The socket with this port ID was closed.
-    fn closed(port: u32);
+    /// A socket was closed.
+    fn closed(socket: SocketId);
+}
+
+/// Identifies an open netlink socket. A port ID is unique only within its network namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SocketId(pub(crate) u64);
+
+impl SocketId {
+    /// No socket has this, since no namespace has the inode number 0.
+    pub(crate) const NONE: Self = Self(0);
+
+    /// # Safety
+    ///
+    /// `net` must be valid.
+    unsafe fn new(net: *mut bindings::net, port: u32) -> Self {
+        // SAFETY: Guaranteed by the caller. The number does not change, and is not reused while a socket keeps the namespace.
+        let namespace = unsafe { (*sys::pmig_net_to_ns_common(net)).inum };
+        Self((u64::from(namespace) << 32) | u64::from(port))
+    }
 }
 
 /// A failed request: an errno and a message for netlink's extended ACK.

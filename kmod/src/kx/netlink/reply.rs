@@ -8,6 +8,7 @@ use super::RequestOrigin;
 use crate::kx::fault;
 use crate::kx::prelude::*;
 use crate::sys;
+use core::marker::PhantomData;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
@@ -16,22 +17,23 @@ use kernel::ffi::c_void;
 use pmig_wire::netlink::Attribute;
 
 /// A reply to a request.
-pub(crate) struct Reply {
+pub(crate) struct Reply<'a> {
     skb: NonNull<bindings::sk_buff>,
     header: NonNull<c_void>,
-    port: u32,
+    origin: RequestOrigin,
+    _request: PhantomData<Request<'a>>,
 }
 
-impl Drop for Reply {
+impl Drop for Reply<'_> {
     fn drop(&mut self) {
         // SAFETY: Not sent, so still ours.
         unsafe { bindings::consume_skb(self.skb.as_ptr()) };
     }
 }
 
-impl Reply {
+impl<'a> Reply<'a> {
     /// Creates an empty reply to `request` with room for `size` bytes of attributes.
-    pub(crate) fn new(request: &Request<'_>, size: usize) -> Result<Self> {
+    pub(crate) fn new(request: &Request<'a>, size: usize) -> Result<Self> {
         Self::to(request.origin(), size)
     }
 
@@ -54,7 +56,8 @@ impl Reply {
                 Some(header) => Ok(Self {
                     skb,
                     header,
-                    port: origin.port,
+                    origin,
+                    _request: PhantomData,
                 }),
                 None => {
                     bindings::consume_skb(skb.as_ptr());
@@ -72,10 +75,10 @@ impl Reply {
 
     /// Sends the reply.
     pub(crate) fn send(self) -> Result {
-        let port = self.port;
+        let RequestOrigin { net, port, .. } = self.origin;
         let message = self.into_message();
-        // SAFETY: The message is complete, and sending consumes it even on failure.
-        to_result(unsafe { sys::pmig_genlmsg_unicast(message.as_ptr(), port) })
+        // SAFETY: The request keeps the namespace. The message is complete, and sending consumes it even on failure.
+        to_result(unsafe { sys::pmig_genlmsg_unicast(net, message.as_ptr(), port) })
     }
 
     /// Finalizes the message and passes its ownership to the caller.

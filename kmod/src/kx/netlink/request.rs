@@ -3,6 +3,7 @@
 //! Parsed requests and their attributes.
 
 use super::Failure;
+use super::SocketId;
 use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr::NonNull;
@@ -29,6 +30,8 @@ impl Parsed {
         Self {
             attributes,
             origin: RequestOrigin {
+                // SAFETY: Only reads a field of `info`.
+                net: unsafe { sys::pmig_genl_info_net(info) },
                 port: info.snd_portid,
                 sequence: info.snd_seq,
                 command,
@@ -55,9 +58,10 @@ impl Request<'_> {
         self.0.origin.command
     }
 
-    /// Returns the sender's port ID.
-    pub(crate) fn port(&self) -> u32 {
-        self.0.origin.port
+    /// Returns the sender's socket.
+    pub(crate) fn sender(&self) -> SocketId {
+        // SAFETY: That socket outlives the request, and keeps its namespace.
+        unsafe { SocketId::new(self.0.origin.net, self.0.origin.port) }
     }
 
     /// The payload of an attribute, if it is there.
@@ -121,6 +125,8 @@ impl Request<'_> {
 /// The sender, sequence number and command of a request.
 #[derive(Clone, Copy)]
 pub(super) struct RequestOrigin {
+    /// The sender's network namespace, which is valid as long as the request. Null for an event.
+    pub(super) net: *mut bindings::net,
     pub(super) port: u32,
     pub(super) sequence: u32,
     pub(super) command: Command,

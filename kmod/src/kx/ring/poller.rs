@@ -9,6 +9,8 @@ use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::sync::MutexGuard;
 use crate::kx::task::list;
+use crate::kx::task::number_for_caller;
+use crate::kx::task::PidType;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -60,7 +62,7 @@ impl<'a> RingRef<'a> {
         }
     }
 
-    /// Describes its SQPOLL thread, with `file` left 0. The TID is that of the initial PID namespace, or 0 if it has exited.
+    /// Describes its SQPOLL thread, with `file` left 0. The TID is that of the caller's PID namespace, or 0 if it has exited.
     pub(crate) fn poller(self) -> Option<RingPoller> {
         self.sq_data()?;
         let mut record = RingPoller::new_zeroed();
@@ -70,7 +72,9 @@ impl<'a> RingRef<'a> {
         });
         let guard = rcu::read_lock();
         if let Some(thread) = self.poller_thread(&guard) {
-            record.thread.set(read_once!(thread, pid) as u32);
+            record
+                .thread
+                .set(number_for_caller(thread, PidType::Thread));
             if self.0.has(sys::IORING_SETUP_SQ_AFF) {
                 // SAFETY: `cpus_ptr` points into the task, which RCU keeps, or to a static mask (kernel/sched/core.c).
                 let cpu = unsafe { sys::pmig_cpumask_first(read_once!(thread, cpus_ptr)) };
@@ -94,7 +98,7 @@ impl<'a> RingRef<'a> {
     }
 }
 
-/// The TIDs, in the initial PID namespace and in ascending order, of the SQPOLL threads in the process of `task`.
+/// The TIDs, in the caller's PID namespace and in ascending order, of the SQPOLL threads in the process of `task`.
 pub(crate) fn pollers(task: &Task) -> impl Iterator<Item = u32> + '_ {
     let next = |after: &u32| {
         let guard = rcu::read_lock();
@@ -103,7 +107,7 @@ pub(crate) fn pollers(task: &Task) -> impl Iterator<Item = u32> + '_ {
                 && read_once!(*thread, flags) & bindings::PF_EXITING == 0
         });
         pollers
-            .map(|thread| read_once!(thread, pid) as u32)
+            .map(|thread| number_for_caller(thread, PidType::Thread))
             .filter(|tid| tid > after)
             .min()
     };

@@ -13,6 +13,32 @@ use kernel::bindings;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::MAX_INNER_NUMBERS;
 
+/// A PID namespace, held by its init.
+pub(crate) struct PidNamespace(Task);
+
+impl PartialEq for PidNamespace {
+    fn eq(&self, other: &Self) -> bool {
+        // An `execve` in another thread replaces the leader, but not this structure (`de_thread()`, fs/exec.c).
+        self.0.signal().as_ptr() == other.0.signal().as_ptr()
+    }
+}
+
+impl PidNamespace {
+    /// Returns that of the current task.
+    pub(crate) fn current() -> Result<Self> {
+        Task::find(1).map(Self).ok_or(ESRCH)
+    }
+
+    pub(crate) fn is_initial(&self) -> bool {
+        self.0.global_tgid() == 1
+    }
+
+    /// Returns whether its init has exited, which kills all of its tasks (`zap_pid_ns_processes()`, kernel/pid_namespace.c).
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.is_ending()
+    }
+}
+
 impl Task {
     /// Returns the `upid`s of a PID of the task, indexed by namespace level. Empty once the task has been released.
     fn upids<'a>(&self, of: PidType, _guard: &'a rcu::Guard) -> &'a [bindings::upid] {

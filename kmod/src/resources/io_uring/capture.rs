@@ -99,7 +99,7 @@ fn describe(
     facts.mark(state::REGISTERED, facts.has_eventfd && eventfd == 0);
     Ring {
         file: U32::new(id),
-        memory: U32::new(owner.map_or(0, Task::global_tgid)),
+        memory: U32::new(owner.map_or(0, Task::host_tgid)),
         eventfd: U32::new(eventfd),
         ..facts.record
     }
@@ -281,7 +281,7 @@ fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
             if !known.contains(&thread) {
                 records.add(&RingPoller {
                     file: U32::new(0),
-                    thread: U32::new(first.global_tgid()),
+                    thread: U32::new(first.host_tgid()),
                     idle: U32::new(0),
                     cpu: U32::new(0),
                 })?;

@@ -21,7 +21,7 @@ use zerocopy::FromZeros;
 fn identity(leader: &Task, relations: &Relations<'_>) -> Process {
     let mut process = Process::new_zeroed();
     process.pid.set(leader.own_tgid());
-    process.host_pid.set(leader.global_tgid());
+    process.host_pid.set(leader.host_tgid());
     relations.place_in_tree(leader, &mut process);
     process
         .threads
