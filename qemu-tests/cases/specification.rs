@@ -40,6 +40,10 @@ pub(crate) fn cases() -> Vec<Case> {
             refusal,
         )
         .thorough(),
+        Case::new(
+            "sessions_belong_to_their_container: with its PIDs, hidden from the host, and until it ends",
+            contained,
+        ),
     ]
 }
 
@@ -134,6 +138,48 @@ family.do('session-end', made)
 assert family.dump('status', {{}}) == []"
     );
     run_script(guest, &script)
+}
+
+fn contained(cluster: &Cluster) -> Result<()> {
+    let guest = prepared(cluster)?;
+    let script = "import os, signal, socket, subprocess
+host = YnlFamily(specification, schema='')
+def is_refused(family, command, request, text):
+    try:
+        family.do(command, request)
+    except NlError as error:
+        return text in str(error)
+own = host.do('session-new', {'role': 'source', 'migration': 'aa' * 16})
+channel, other = socket.socketpair()
+os.unshare(os.CLONE_NEWPID)
+init = os.fork()
+if init == 0:
+    os.unshare(os.CLONE_NEWNET)
+    family, job = YnlFamily(specification, schema=''), subprocess.Popen(['sleep', '600'])
+    assert family.dump('status', {}) == []
+    assert is_refused(family, 'adopt', own, 'there is no session')
+    assert is_refused(family, 'guard', {}, 'a container cannot')
+    made = family.do('session-new', {'role': 'source', 'migration': 'bb' * 16})
+    family.do('freeze', dict(made, **{'pids': [job.pid], 'deadline-ms': 5000}))
+    other.send(b'%d' % family.sock.getsockname()[0])
+    other.recv(1)
+    family.do('commit', made)
+    (listed,) = family.dump('status', {})
+    assert (listed['pid'], listed['state'], listed['owned']) == (2, 'committed', 1), listed
+    other.send(b'%d' % made['session'])
+    signal.pause()
+other.close()
+# The same port ID in another network namespace is another socket.
+with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 16) as namesake:
+    namesake.bind((int(channel.recv(99)), 0))
+channel.send(b'.')
+assert is_refused(host, 'adopt', {'session': int(channel.recv(99))}, 'there is no session')
+assert [listed['session'] for listed in host.dump('status', {})] == [own['session']]
+os.kill(init, signal.SIGKILL)
+os.wait()";
+    run_script(guest, script)?;
+    // A session that is left would pin the module.
+    guest.run_ok("rmmod pmig").map(drop)
 }
 
 fn events(cluster: &Cluster) -> Result<()> {

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
+use std::sync::OnceLock;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
@@ -40,6 +41,8 @@ pub struct Guest {
     boot: Mutex<Boot>,
     /// Up to where the kernel log is known to be clean: boot and next record.
     mark: Mutex<(String, u64)>,
+    /// A process of the container in which all commands run, if any.
+    container: OnceLock<u32>,
     /// No operation lasts beyond this.
     limit: Arc<Mutex<Option<Instant>>>,
 }
@@ -51,6 +54,7 @@ impl Guest {
             machine: Mutex::default(),
             boot: Mutex::new(boot),
             mark: Mutex::default(),
+            container: OnceLock::new(),
             limit,
         }
     }
@@ -148,7 +152,18 @@ impl Guest {
 
     /// A command with all its options.
     pub fn command<S: Into<String>>(&self, argv: impl IntoIterator<Item = S>) -> Command<'_> {
-        Command::new(self, argv)
+        let nsenter = |pid| format!("/usr/bin/nsenter --target {pid} --all --join-cgroup");
+        let prefix = self.container.get().map(nsenter).unwrap_or_default();
+        let prefix = prefix.split_whitespace().map(str::to_owned);
+        Command::new(self, prefix.chain(argv.into_iter().map(Into::into)))
+    }
+
+    /// Boots its root file system in a container, in which all later commands run. It must not reboot afterwards.
+    pub fn boot_container(&self) -> Result<()> {
+        let pid = self.run_ok_within(180, "/pmig/workloads/boot_container.sh")?;
+        let pid = pid.parse()?;
+        self.container.get_or_init(|| pid);
+        Ok(())
     }
 
     /// All processes: number and command line, its words separated by spaces.

@@ -28,6 +28,6 @@ extras_unpack() {
 }
 
 # The census guests lack the init script of rrdcached, which has no unit.
-extras_stable() { extras_unpack stable "$BASE_SUITE" btrfs-progs libinih1 rrdcached xfsprogs; }
+extras_stable() { extras_unpack stable "$BASE_SUITE" btrfs-progs libinih1 libsystemd-shared rrdcached systemd-container xfsprogs; }
 
 extras_docker() { extras_unpack docker sid containerd docker-cli docker.io runc; }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The exit status of a process that another one reaps. Its pidfd has that since Linux 6.15; in 6.12 only the process events
-//! connector tells (drivers/connector/cn_proc.c).
+//! connector tells (drivers/connector/cn_proc.c), and in a container nothing does.
 
 use crate::gone::UnlessGone;
 use crate::net;
@@ -16,6 +16,7 @@ use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
 use nix::sys::socket::NetlinkAddr;
 use nix::sys::time::TimeVal;
+use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -34,10 +35,16 @@ pub struct ExitWatch {
     events: Option<ExitEvents>,
 }
 
+/// Returns whether the caller is in the initial PID namespace (`PROC_PID_INIT_INO`). The connector serves no other.
+fn is_initial_pid_namespace() -> io::Result<bool> {
+    Ok(fs::read_link("/proc/self/ns/pid")?.as_os_str() == "pid:[4026531836]")
+}
+
 impl ExitWatch {
     /// Watches the process `pid` of this pidfd.
     pub fn new(pid: u32, pidfd: OwnedFd) -> io::Result<Self> {
-        let events = (!process::has_pidfd_info(pidfd.as_fd())).then(|| ExitEvents::of(pid));
+        let needs_events = !process::has_pidfd_info(pidfd.as_fd());
+        let events = (needs_events && is_initial_pid_namespace()?).then(|| ExitEvents::of(pid));
         Ok(Self {
             pid,
             pidfd,
@@ -57,7 +64,8 @@ impl ExitWatch {
         }
     }
 
-    /// Returns the status of a process that has ended. `None` means that it was reaped before it was watched.
+    /// Returns the status of a process that has ended. `None` means that it was reaped before it was watched, or that the kernel
+    /// has not kept it.
     pub fn status(&self) -> io::Result<Option<ExitStatus>> {
         // `/proc` has it until the process is reaped, and may show another process afterwards.
         let of_zombie = Stat::read(self.pid).unless_gone()?.filter(Stat::has_ended);
@@ -66,6 +74,7 @@ impl ExitWatch {
         let status = match (&self.events, is_reaped) {
             (_, false) => of_zombie.and_then(|own| own.exit_code()),
             (Some(events), true) => return Ok(events.status()?.map(ExitStatus::from_raw)),
+            (None, true) if !process::has_pidfd_info(self.pidfd.as_fd()) => return Ok(None),
             (None, true) => process::pidfd_info(self.pidfd.as_fd())?
                 .exit_status
                 .map(|status| status as i32),
@@ -211,10 +220,7 @@ mod tests {
 
     #[test]
     fn the_status_is_known_before_and_after_the_process_is_reaped() {
-        // The connector serves only the initial PID namespace (`PROC_PID_INIT_INO`).
-        let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap();
-        let has_events = namespace.as_os_str() == "pid:[4026531836]";
-        for uses_events in [false, has_events] {
+        for uses_events in [false, is_initial_pid_namespace().unwrap()] {
             for (script, status) in [("exit 0", 0), ("exit 3", 3 << 8), ("kill -9 $$", 9)] {
                 let expected = Some(ExitStatus::from_raw(status));
                 assert_eq!(statuses(script, uses_events), [expected; 3], "{script}");

@@ -15,6 +15,7 @@ mod jobs;
 mod lifecycle;
 mod maintenance;
 mod memory;
+mod nested;
 mod programs;
 mod reboot;
 mod recall;
@@ -59,6 +60,7 @@ pub(crate) fn cases() -> Vec<Case> {
         resets::cases(),
         volumes::cases(),
         containers::cases(),
+        nested::cases(),
         sites::cases(),
         state::cases(),
         surroundings::cases(),

@@ -56,6 +56,10 @@ fn listen(rig: &Rig, socket: &Path) -> Result<()> {
         .guests(std::env::var("PMIG_SERVERS").map_or(Ok(2), |count| count.parse())?);
     let cluster = &builder.logs(rig.fresh_logs("servers")?).boot()?;
     cluster.mark_logs()?;
+    let nested = std::env::var("PMIG_NESTED").unwrap_or_default();
+    for index in nested.split_terminator(',') {
+        cluster.guest(index.parse()?).boot_container()?;
+    }
     let servers = &cluster.stock_servers()?;
     if socket.exists() {
         fs::remove_file(socket)?;

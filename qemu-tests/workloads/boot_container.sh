@@ -1,0 +1,28 @@
+#!/bin/bash
+# SPDX-License-Identifier: GPL-2.0
+#
+# Boots this guest's root file system again in systemd-nspawn, as docs/install.md says, and gives it the guest's network interface.
+# Prints the PID of a process in it.
+
+set -euo pipefail
+
+extras=/pmig/extras/stable root=/run/machine
+address=$(ip -brief -4 address show eth0 | awk '{ print $3 }')
+
+mkdir "$root"
+mount --bind --make-private / "$root"
+# It stands in for the runner, whose unit the container starts too.
+cat >/run/machine-runner <<END
+#!/bin/sh
+ip address add $address dev eth0 && ip link set eth0 up && exec systemd-notify --ready --exec ';' sleep infinity
+END
+chmod +x /run/machine-runner
+modprobe --all fuse tun
+systemd-run --quiet --unit machine --service-type notify --property Delegate=yes --property TasksMax=infinity \
+	--property TimeoutStartSec=infinity --setenv "LD_LIBRARY_PATH=$extras/usr/lib/x86_64-linux-gnu/systemd" \
+	--setenv SYSTEMD_SECCOMP=0 --setenv SYSTEMD_NSPAWN_API_VFS_WRITABLE=yes \
+	"$extras/usr/bin/systemd-nspawn" --boot --directory "$root" --machine "$HOSTNAME" --hostname "$HOSTNAME" --keep-unit --register no \
+	--notify-ready yes --console passive --link-journal no --resolv-conf off --timezone off --network-interface eth0 \
+	--capability all --bind /dev/fuse --bind /dev/userfaultfd --bind-ro "/usr/lib/modules/$(uname -r)" \
+	--bind-ro /pmig --bind-ro /run/machine-runner:/run/pmig-runner
+cat /sys/fs/cgroup/system.slice/machine.service/payload/system.slice/pmig-runner.service/cgroup.procs
