@@ -7,8 +7,8 @@ use super::live::Live;
 use super::task::Task;
 use crate::kx::base::rcu;
 use crate::kx::time::NSEC_PER_SEC;
-use crate::sys;
 use crate::sys::btf;
+use crate::sys::net;
 use kernel::bindings;
 use pmig_wire::process::Namespaces;
 use zerocopy::FromZeros;
@@ -53,8 +53,7 @@ impl Task {
                 .set((*proxy.uts_ns.cast::<btf::uts_namespace>()).ns.inum);
             all.ipc
                 .set((*proxy.ipc_ns.cast::<btf::ipc_namespace>()).ns.inum);
-            all.net
-                .set((*sys::pmig_net_to_ns_common(proxy.net_ns)).inum);
+            all.net.set(*net::pmig_net_inum(proxy.net_ns.cast()));
             all.pid_for_children
                 .set((*proxy.pid_ns_for_children).ns.inum);
             all.cgroup.set((*proxy.cgroup_ns).ns.inum);

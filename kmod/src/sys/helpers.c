@@ -354,16 +354,6 @@ struct file_lock_context *pmig_locks_inode_context(struct inode *inode)
 	return locks_inode_context(inode);
 }
 
-int pmig_genlmsg_unicast(struct net *net, struct sk_buff *skb, u32 port)
-{
-	return genlmsg_unicast(net, skb, port);
-}
-
-struct net *pmig_genl_info_net(const struct genl_info *info)
-{
-	return genl_info_net(info);
-}
-
 const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb)
 {
 	return genl_info_dump(cb);
@@ -545,11 +535,6 @@ void pmig_genlmsg_cancel(struct sk_buff *skb, void *header)
 int pmig_genlmsg_multicast(const struct genl_family *family, struct sk_buff *skb, u32 port, unsigned int group, gfp_t flags)
 {
 	return genlmsg_multicast(family, skb, port, group, flags);
-}
-
-struct ns_common *pmig_net_to_ns_common(struct net *net)
-{
-	return to_ns_common(net);
 }
 
 void *pmig_page_address(const struct page *page)

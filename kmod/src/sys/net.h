@@ -18,6 +18,7 @@
 #include <linux/skmsg.h>
 #include <net/addrconf.h>
 #include <net/af_unix.h>
+#include <net/genetlink.h>
 #include <net/ip6_checksum.h>
 #include <net/ip6_route.h>
 #include <net/mptcp.h>
@@ -80,6 +81,7 @@ PMIG_MEMBER(sk_buff, __be16, skb_protocol, protocol)
 PMIG_MEMBER(net_device, int, dev_ifindex, ifindex)
 PMIG_MEMBER(net_device, unsigned int, dev_flags, flags)
 PMIG_MEMBER(net_device, unsigned char, dev_addr_len, addr_len)
+PMIG_MEMBER(net, unsigned int, net_inum, ns.inum)
 PMIG_MEMBER(net, struct list_head, net_dev_base_head, dev_base_head)
 PMIG_MEMBER(net, struct net_device *, net_loopback_dev, loopback_dev)
 PMIG_MEMBER(net, struct inet_hashinfo *, net_tcp_hashinfo, ipv4.tcp_death_row.hashinfo)

@@ -136,7 +136,7 @@ unsafe extern "C" fn doit<H: Handler>(
         match Command::from_wire((*info.genlhdr).cmd) {
             None => Err(EOPNOTSUPP),
             Some(command) if !is_allowed(skb, command) => Err(EPERM),
-            Some(command) => deferred::defer::<H>(Parsed::new(info, command), skb, info.nlhdr),
+            Some(command) => deferred::defer::<H>(Parsed::new(skb, info, command), skb, info.nlhdr),
         }
     };
     // Netlink sends no acknowledgement for EINTR (netlink_rcv_skb()): the deferred work does, when it is done.
@@ -173,7 +173,7 @@ unsafe extern "C" fn notified<H: Handler>(
         let notify = unsafe { &*data.cast::<bindings::netlink_notify>() };
         if notify.protocol == bindings::NETLINK_GENERIC as c_int {
             // SAFETY: The socket that is being released keeps its namespace.
-            H::closed(unsafe { SocketId::new(notify.net, notify.portid) });
+            H::closed(unsafe { SocketId::new(notify.net.cast(), notify.portid) });
         }
     }
     bindings::NOTIFY_DONE as c_int

@@ -6,7 +6,7 @@
 //! (include/net/genetlink.h).
 
 use crate::kx::prelude::*;
-use crate::sys;
+use crate::sys::net;
 use core::fmt::Write;
 use core::ptr;
 use kernel::bindings;
@@ -47,11 +47,11 @@ impl SocketId {
 
     /// # Safety
     ///
-    /// `net` must be valid.
-    unsafe fn new(net: *mut bindings::net, port: u32) -> Self {
+    /// `namespace` must be valid.
+    unsafe fn new(namespace: *mut net::net, port: u32) -> Self {
         // SAFETY: Guaranteed by the caller. The number does not change, and is not reused while a socket keeps the namespace.
-        let namespace = unsafe { (*sys::pmig_net_to_ns_common(net)).inum };
-        Self((u64::from(namespace) << 32) | u64::from(port))
+        let inode = unsafe { *net::pmig_net_inum(namespace) };
+        Self((u64::from(inode) << 32) | u64::from(port))
     }
 }
 

@@ -78,7 +78,7 @@ impl<'a> Reply<'a> {
         let RequestOrigin { net, port, .. } = self.origin;
         let message = self.into_message();
         // SAFETY: The request keeps the namespace. The message is complete, and sending consumes it even on failure.
-        to_result(unsafe { sys::pmig_genlmsg_unicast(net, message.as_ptr(), port) })
+        to_result(unsafe { sys::net::genlmsg_unicast(net, message.as_ptr().cast(), port) })
     }
 
     /// Finalizes the message and passes its ownership to the caller.

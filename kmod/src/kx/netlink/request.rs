@@ -6,6 +6,7 @@ use super::Failure;
 use super::SocketId;
 use crate::kx::prelude::*;
 use crate::sys;
+use crate::sys::net;
 use core::ptr::NonNull;
 use kernel::bindings;
 use pmig_wire::netlink::Attribute;
@@ -23,15 +24,19 @@ impl Parsed {
     ///
     /// # Safety
     ///
-    /// `info` must be that of a request to our family that is being handled.
-    pub(super) unsafe fn new(info: &sys::genl_info, command: Command) -> Self {
+    /// `skb` and `info` must be those of a request to our family that is being handled.
+    pub(super) unsafe fn new(
+        skb: *mut bindings::sk_buff,
+        info: &sys::genl_info,
+        command: Command,
+    ) -> Self {
         // SAFETY: `attrs` has an entry for each attribute of the family's policy.
         let attributes = unsafe { *info.attrs.cast::<[_; Attribute::MAX as usize + 1]>() };
         Self {
             attributes,
             origin: RequestOrigin {
-                // SAFETY: Only reads a field of `info`.
-                net: unsafe { sys::pmig_genl_info_net(info) },
+                // SAFETY: The sender is in `sendmsg()` with that socket.
+                net: unsafe { net::sock_net(sys::pmig_netlink_sock(skb).cast()) },
                 port: info.snd_portid,
                 sequence: info.snd_seq,
                 command,
@@ -126,7 +131,7 @@ impl Request<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct RequestOrigin {
     /// The sender's network namespace, which is valid as long as the request. Null for an event.
-    pub(super) net: *mut bindings::net,
+    pub(super) net: *mut net::net,
     pub(super) port: u32,
     pub(super) sequence: u32,
     pub(super) command: Command,
