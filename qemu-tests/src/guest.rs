@@ -5,10 +5,11 @@
 use crate::boot::Boot;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::OnceLock;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
@@ -41,8 +42,8 @@ pub struct Guest {
     boot: Mutex<Boot>,
     /// Up to where the kernel log is known to be clean: boot and next record.
     mark: Mutex<(String, u64)>,
-    /// A process of the container in which all commands run, if any.
-    container: OnceLock<u32>,
+    /// Whether all commands run in its [container](Self::boot_container).
+    is_nested: AtomicBool,
     /// No operation lasts beyond this.
     limit: Arc<Mutex<Option<Instant>>>,
 }
@@ -54,7 +55,7 @@ impl Guest {
             machine: Mutex::default(),
             boot: Mutex::new(boot),
             mark: Mutex::default(),
-            container: OnceLock::new(),
+            is_nested: AtomicBool::new(false),
             limit,
         }
     }
@@ -152,17 +153,16 @@ impl Guest {
 
     /// A command with all its options.
     pub fn command<S: Into<String>>(&self, argv: impl IntoIterator<Item = S>) -> Command<'_> {
-        let nsenter = |pid| format!("/usr/bin/nsenter --target {pid} --all --join-cgroup");
-        let prefix = self.container.get().map(nsenter).unwrap_or_default();
-        let prefix = prefix.split_whitespace().map(str::to_owned);
-        Command::new(self, prefix.chain(argv.into_iter().map(Into::into)))
+        let is_nested = self.is_nested.load(Ordering::Relaxed);
+        let prefix = is_nested.then(|| "/run/enter-machine".to_owned());
+        let argv = argv.into_iter().map(Into::into);
+        Command::new(self, prefix.into_iter().chain(argv))
     }
 
     /// Boots its root file system in a container, in which all later commands run. It must not reboot afterwards.
     pub fn boot_container(&self) -> Result<()> {
-        let pid = self.run_ok_within(180, "/pmig/workloads/boot_container.sh")?;
-        let pid = pid.parse()?;
-        self.container.get_or_init(|| pid);
+        self.run_ok_within(180, "/pmig/workloads/boot_container.sh")?;
+        self.is_nested.store(true, Ordering::Relaxed);
         Ok(())
     }
 

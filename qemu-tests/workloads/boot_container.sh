@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0
 #
 # Boots this guest's root file system again in systemd-nspawn, as docs/install.md says, and gives it the guest's network interface.
-# Prints the PID of a process in it.
+# /run/enter-machine then runs a command in it.
 
 set -euo pipefail
 
@@ -30,4 +30,10 @@ systemd-run --quiet --unit machine --service-type notify --property Delegate=yes
 	--notify-ready yes --console passive --link-journal no --resolv-conf off --timezone off \
 	--network-namespace-path /run/netns/machine --capability all --bind /dev/fuse --bind /dev/userfaultfd \
 	--bind-ro "/usr/lib/modules/$(uname -r)" --bind-ro /pmig --bind-ro /run/machine-runner:/run/pmig-runner
-cat /sys/fs/cgroup/system.slice/machine.service/payload/system.slice/pmig-runner.service/cgroup.procs
+members=/sys/fs/cgroup/system.slice/machine.service/payload/system.slice/pmig-runner.service/cgroup.procs
+# With --join-cgroup, nsenter would leave that file open in the command.
+cat >/run/enter-machine <<END
+#!/bin/sh
+echo \$\$ >$members && exec nsenter --target $(cat "$members") --all "\$@"
+END
+chmod +x /run/enter-machine
