@@ -516,6 +516,11 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
         (Some(path), _) if path.ends_with(b"//deleted") => {
             (MountSource::Other, b"a deleted directory".to_vec())
         }
+        // systemd-nspawn provides these, and its container has a symlink at their usual path (`mount_setup()` of systemd).
+        (Some(ref path), _) if let Some(node) = path.strip_prefix(b"/run/host/inaccessible/") => (
+            MountSource::Bind,
+            [b"/run/systemd/inaccessible/", node].concat(),
+        ),
         (Some(path), _) => (MountSource::Bind, path),
         (None, Some(path)) => (MountSource::Own, path),
         (None, None) => match (one.kind.as_str(), one.root.as_slice()) {
