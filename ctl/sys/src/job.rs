@@ -49,6 +49,13 @@ pub fn suffer(signal: i32, with_group: bool) {
     mask(libc::SIG_BLOCK);
 }
 
+/// Sets `FD_CLOEXEC` on all file descriptors above the standard streams, which the caller's parent may have leaked.
+pub fn close_others_on_exec() -> io::Result<()> {
+    // SAFETY: With this flag the call closes nothing.
+    let result = unsafe { libc::close_range(3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC as i32) };
+    check_errno(result.into()).map(drop)
+}
+
 /// Returns whether the stopped process `pid` has stopped itself, in [`suffer`].
 pub fn has_stopped_itself(pid: u32) -> bool {
     match tasks::syscall(pid) {

@@ -139,6 +139,7 @@ impl Drop for Running {
 }
 
 fn test(socket: &Path, name: &str) -> anyhow::Result<()> {
+    job::close_others_on_exec()?;
     let (directory, own, socket) = (
         tempfile::tempdir()?,
         env::current_exe()?,
