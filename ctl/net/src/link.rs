@@ -15,6 +15,7 @@ use pmig_sys::sync::lock;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MAX_BODY;
 use std::io;
+use std::io::BufReader;
 use std::sync::mpsc::sync_channel;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
@@ -232,12 +233,13 @@ impl Drop for Link {
 }
 
 fn read_all(
-    mut connection: Box<dyn Connection>,
+    connection: Box<dyn Connection>,
     inbox: &SyncSender<Result<Frame, FrameError>>,
     cancel: &Cancel,
 ) {
+    let mut connection = BufReader::new(connection);
     loop {
-        let result = Frame::read(connection.as_mut());
+        let result = Frame::read(&mut connection);
         if result
             .as_ref()
             .is_ok_and(|frame| frame.kind == MessageKind::Ping)

@@ -146,19 +146,16 @@ impl Frame {
     /// Reads one message.
     pub fn read(reader: &mut (impl Read + ?Sized)) -> Result<Self, FrameError> {
         let mut bytes = [0; size_of::<MessageHeader>()];
-        let Some((first, rest)) = bytes.split_first_mut() else {
-            return Err(FrameError::Closed);
-        };
         // End of file before the first byte is an orderly close.
-        loop {
-            match reader.read(std::slice::from_mut(first)) {
+        let count = loop {
+            match reader.read(&mut bytes) {
                 Ok(0) => return Err(FrameError::Closed),
-                Ok(_) => break,
+                Ok(count) => break count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
-        }
-        reader.read_exact(rest)?;
+        };
+        reader.read_exact(&mut bytes[count..])?;
         let header =
             MessageHeader::read_from_bytes(&bytes).map_err(|_| FrameError::Garbage("no header"))?;
         if header.magic.get() != MESSAGE_MAGIC {

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs closures in helper threads that enter other namespaces (setns(2)).
 
+use crate::gone::UnlessGone;
 use crate::procfs;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -59,4 +61,17 @@ pub fn outside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Resu
         }
         work()
     })
+}
+
+/// Like [`outside`] for `work` that depends only on the namespace of this `kind`. It needs no thread if the caller is in the host's.
+pub fn outside_for<T: Send>(
+    kind: CloneFlags,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let of = |thread| fs::read_link(procfs::path::ns(thread, name_of(kind))).unless_gone();
+    // `setns()` needs privileges that `pmigctl` may lack.
+    match of("thread-self")? == of("self")? {
+        true => work(),
+        false => outside(work),
+    }
 }

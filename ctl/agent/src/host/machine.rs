@@ -6,6 +6,7 @@ use crate::host::common::failure;
 use crate::host::restart_probe;
 use crate::machine::AnyMachine;
 use crate::machine::Machine;
+use nix::sched::CloneFlags;
 use pmig_compat::facts::HostFacts;
 use pmig_files::undo_log::placement;
 use pmig_files::undo_log::take_failures;
@@ -184,25 +185,22 @@ impl HostMachine {
         Ok(self.device.open()?)
     }
 
-    /// Opens the module from a thread that may have entered the processes' namespaces: the netlink family exists only
-    /// in the host's network namespace.
+    /// Opens the module from a thread that may have entered the processes' namespaces. The socket outlasts those, and
+    /// must not keep them.
     pub(crate) fn open_outside(&self) -> Result<Box<dyn Kernel>, Failure> {
-        let opened = setns::outside(|| Ok(self.device.open()));
+        let opened = setns::outside_for(CloneFlags::CLONE_NEWNET, || Ok(self.device.open()));
         Ok(opened.map_err(pmig_proto::system_error("the namespaces of this host"))??)
     }
 
     /// Probes the restart blocks that the module does not know yet. It forgets them when unloaded, which may happen at
     /// any time.
     pub fn learn(&self) -> Result<(), Failure> {
-        for (kind, error) in restart_probe::probe_all(self.device.as_ref())? {
-            tracing::warn!(?kind, %error, "restart block probing failed");
-        }
+        restart_probe::probe_all(self.device.as_ref())?;
         Ok(())
     }
 
     pub(crate) fn host_facts(&self) -> Result<HostFacts, Failure> {
-        self.learn()?;
-        let module = self.open()?.hello()?;
+        let module = restart_probe::probe_all(self.device.as_ref())?;
         HostFacts::collect(Some(&module)).map_err(failure(FailureCode::SystemError))
     }
 }

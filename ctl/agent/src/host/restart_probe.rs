@@ -9,6 +9,7 @@ use pmig_proto::MigrationId;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::KernelError;
+use pmig_sys::kernel::ModuleInfo;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_wire::netlink::Role;
@@ -53,12 +54,16 @@ fn call_of(kind: RestartKind) -> (&'static str, i64) {
     }
 }
 
-/// Probes every restart kind that the module does not know yet. Returns those that failed.
-pub(crate) fn probe_all(
-    device: &dyn Device,
-) -> Result<Vec<(RestartKind, RestartProbeError)>, KernelError> {
-    let module = device.open()?.hello()?;
-    let mut failed = Vec::new();
+/// Probes every restart kind that the module does not know yet. Returns what it says of itself afterwards.
+pub(crate) fn probe_all(device: &dyn Device) -> Result<ModuleInfo, KernelError> {
+    let mut kernel = device.open()?;
+    let module = kernel.hello()?;
+    if RestartKind::ALL
+        .iter()
+        .all(|kind| module.has_harvested(*kind))
+    {
+        return Ok(module);
+    }
     for kind in RestartKind::ALL
         .into_iter()
         .filter(|kind| !module.has_harvested(*kind))
@@ -66,10 +71,10 @@ pub(crate) fn probe_all(
         // The module refuses a process that it does not find asleep in the system call itself.
         let again = |result: Result<(), _>, _| result.or_else(|_| probe(device, kind));
         if let Err(error) = (1..ATTEMPTS).fold(probe(device, kind), again) {
-            failed.push((kind, error));
+            tracing::warn!(?kind, %error, "restart block probing failed");
         }
     }
-    Ok(failed)
+    kernel.hello()
 }
 
 fn probe(device: &dyn Device, kind: RestartKind) -> Result<(), RestartProbeError> {

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Plain TCP, without authentication or encryption. Migrations use it without TLS only with `--insecure`.
 
-use std::fs;
 use std::io;
 use std::io::Read;
 use std::io::Write;
@@ -13,18 +12,16 @@ use std::net::ToSocketAddrs;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
+use nix::sched::CloneFlags;
 use nix::sys::socket;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
-use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs;
 use pmig_sys::setns;
 
 use crate::transport::address::PeerAddress;
@@ -84,16 +81,7 @@ impl Transport for TcpTransport {
 /// modules into the agent, from the root directory of a container that the calling thread has entered.
 fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
     let look_up = || Ok((peer.host.as_str(), peer.port).to_socket_addrs()?.collect());
-    let mounts = |task: &str| {
-        fs::metadata(procfs::path::ns(task, "mnt"))
-            .map(|own| own.ino())
-            .unless_gone()
-    };
-    // `setns()` needs privileges that `pmigctl` may lack.
-    match mounts("thread-self")? == mounts("self")? {
-        true => look_up(),
-        false => setns::outside(look_up),
-    }
+    setns::outside_for(CloneFlags::CLONE_NEWNS, look_up)
 }
 
 /// The agent's listening TCP socket.

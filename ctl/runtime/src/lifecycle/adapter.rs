@@ -65,7 +65,11 @@ impl Runtime for Containers {
     }
 
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
-        let Some(pid) = pids.first() else {
+        // Each engine has a monitor as the parent of a container.
+        let Some(pid) = pids
+            .first()
+            .filter(|pid| process_tree::parent(**pid) != Some(1))
+        else {
             return Ok(());
         };
         let each = EngineKind::ALL

@@ -119,6 +119,8 @@ pub struct Header {
     pub code_size: u64,
     /// Bytes of the shared memory.
     pub control_size: u64,
+    /// A bit for each signal, from 1, that the program may find ignored.
+    pub ignored: u64,
     /// PID of the agent. The child is killed if the agent dies before releasing it.
     pub agent: u32,
     /// The PID that the restore helper gets if it is free, or 0.

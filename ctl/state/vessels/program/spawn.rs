@@ -428,7 +428,7 @@ unsafe fn init(raw: *mut Header) -> ! {
         if header.flags & IS_INIT != 0 {
             vessel(raw);
         }
-        reset_signals();
+        reset_signals(header.ignored);
         name(c"pmig-init");
         check(header, step::SESSION, syscall(sys::SETSID, [0; 6]));
         if outer_child == 0 && check(header, step::CLONE_INSIDE, clone(header, false, true)) == 0 {
@@ -464,12 +464,12 @@ pub unsafe fn name(name: &core::ffi::CStr) {
     unsafe { syscall(sys::PRCTL, [PR_SET_NAME, name.as_ptr() as u64, 0, 0, 0, 0]) };
 }
 
-/// Blocks all signals and resets them to `SIG_DFL`, so that no `SIG_IGN` is inherited from the agent.
+/// Blocks all signals and resets the `ignored` ones to `SIG_DFL`. `execve` has reset the others.
 ///
 /// # Safety
 ///
 /// No requirements beyond those of the system calls.
-unsafe fn reset_signals() {
+unsafe fn reset_signals(ignored: u64) {
     const SIG_SETMASK: u64 = 2;
     let all = u64::MAX;
     let default = [0u64; 4];
@@ -481,10 +481,12 @@ unsafe fn reset_signals() {
         );
         let mut signal = 1;
         while signal <= 64 {
-            syscall(
-                sys::RT_SIGACTION,
-                [signal, default.as_ptr() as u64, 0, 8, 0, 0],
-            );
+            if ignored >> (signal - 1) & 1 != 0 {
+                syscall(
+                    sys::RT_SIGACTION,
+                    [signal, default.as_ptr() as u64, 0, 8, 0, 0],
+                );
+            }
             signal += 1;
         }
     }
@@ -500,7 +502,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
     // SAFETY: guaranteed by the caller. The stub is reserved without replacing anything, so what runs now stays intact.
     unsafe {
         let header = &*raw;
-        reset_signals();
+        reset_signals(header.ignored);
         name(c"pmig-vessel");
         // An init stays in a session from outside its namespace until it calls `setsid` itself.
         if header.flags & (IS_INIT | RECALLED) == 0 {

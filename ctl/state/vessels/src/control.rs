@@ -53,6 +53,8 @@ pub(crate) struct SpawnParams {
     pub(crate) stub_start: u64,
     pub(crate) flags: u32,
     pub(crate) pid: u32,
+    /// See [`Header::ignored`].
+    pub(crate) ignored: u64,
     /// See [`Header::outer_child`].
     pub(crate) outer_child: u32,
     pub(crate) clock_offsets: String,
@@ -111,6 +113,7 @@ impl Control {
         );
         number(offset_of!(Header, code_size), &CODE_SIZE.to_le_bytes());
         number(offset_of!(Header, control_size), &size.to_le_bytes());
+        number(offset_of!(Header, ignored), &orders.ignored.to_le_bytes());
         let agent = std::process::id();
         number(offset_of!(Header, agent), &agent.to_le_bytes());
         number(offset_of!(Header, pid), &orders.pid.to_le_bytes());

@@ -14,6 +14,7 @@ use pmig_sys::deadline::Deadline;
 use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
@@ -127,6 +128,14 @@ fn time_flag(options: &SpawnOptions) -> u32 {
     }
 }
 
+/// Returns the signals that a spawned vessel may find ignored.
+fn inherited_ignored() -> io::Result<u64> {
+    // An init ignores `SIGCHLD`, and glibc's `posix_spawn` the two signals that it reserves.
+    const ON_THE_WAY: u64 = 1 << (libc::SIGCHLD - 1) | 0b11 << 31;
+    let mask = Status::read("self")?.capabilities("SigIgn:");
+    Ok(mask.ok_or(io::ErrorKind::InvalidData)? | ON_THE_WAY)
+}
+
 /// Has `launch` make the existing process `pid` execute the vessel program with its control memory, and waits for it.
 pub fn recall(
     slots: usize,
@@ -139,6 +148,7 @@ pub fn recall(
         stub_start,
         flags: abi::RECALLED | time_flag(options),
         pid: 0,
+        ignored: u64::MAX,
         outer_child: 0,
         clock_offsets: clock_offsets(options),
     };
@@ -186,6 +196,7 @@ pub fn spawn(
         stub_start,
         flags,
         pid,
+        ignored: inherited_ignored().map_err(VesselError::agent("read the agent's signals"))?,
         outer_child: own.outer_child,
         clock_offsets: clock_offsets(options),
     };
