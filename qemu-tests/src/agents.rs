@@ -35,7 +35,7 @@ pub const TOOL: &str = "/pmig/pmigctl";
 pub const TRUST: &str = "/etc/pmig/trust";
 
 /// A copy of [`TRUST`] as it was after `trust join`, so that guests join once and each test may change its own.
-const JOINED: &str = "/var/lib/pmig-joined";
+const JOINED: &str = "/var/cache/pmig-joined";
 
 /// The documented port of agents.
 pub const PORT: u16 = 7788;

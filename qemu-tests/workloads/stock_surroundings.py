@@ -167,6 +167,26 @@ def application() -> None:
         run(host, f"userdel ledger && rm -rf {job} /usr/local/bin/ledger /var/lib/ledger")
 
 
+def computed_path() -> None:
+    """Root's own script may read a page in the default web root, whose path it names nowhere."""
+    program, page = "/usr/local/bin/reporter", "/var/www/html/report"
+    write(0, program, "sleep 86400; open PAGE, join '/', '', qw(var www html report)")
+    write(0, page, "of this year")
+    run(0, f"touch -d yesterday {page}")
+    with custom_unit("reporter", f"ExecStart=/usr/bin/perl {program}"):
+        is_refused("reporter.service", {"data-unclaimed": f"/var/www (the destination lacks {page})"})
+        write(1, page, "of this year")
+        is_refused("reporter.service", {})
+        write(1, page, "of last year")
+        is_refused("reporter.service", {"data-unclaimed": f"has another {page}"})
+        move("reporter", 0, "--copy-dir /var/www")
+        assert run(1, f"cat {page}") == "of this year"
+        move("reporter", 1, "--copy-dir /var/www")
+    for host in (0, 1):
+        until(host, f"grep -qx 'of {('this', 'last')[host]} year' {page}")
+        run(host, f"rm -f {page} {program}")
+
+
 def mail_server() -> None:
     def send(host: int, word: str) -> None:
         run(host, f"{{ seq 150000; echo {word}; }} | runuser -u user -- /usr/sbin/sendmail user@localhost")
@@ -216,6 +236,6 @@ def published_port(engine: str) -> None:
 
 if __name__ == "__main__":
     main(
-        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, mail_server)}
+        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, computed_path, mail_server)}
         | {f"published_{engine}": partial(published_port, engine) for engine in DEFAULT_DROP}
     )

@@ -34,6 +34,10 @@ pub(super) fn cases() -> Vec<Case> {
             "application",
         ),
         case(
+            "computed_path_is_compared: a file in a package's directory is refused unless the destination has it",
+            "computed_path",
+        ),
+        case(
             "mail_is_not_lost: sendmail works on the host that Postfix has left",
             "mail_server",
         )

@@ -126,7 +126,7 @@ pub(crate) fn prepare(is_init: bool) {
     }
     if option("pmig.shared") != Some("no") {
         // These guests test that such state is restored, beside the harness's own files. Stock servers accept no risk.
-        let risks = "copy-incomplete,directory-stays,file-appended,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves";
+        let risks = "copy-incomplete,data-unclaimed,directory-stays,file-appended,file-lock-leaves,file-unsaved,inotify-leaves,input-unsaved,overlay-moves,packet-leaves";
         // SAFETY: there is no other thread yet.
         unsafe { std::env::set_var("PMIG_ACCEPT", risks) };
         mount_one("shared", "/shared", "virtiofs", MsFlags::empty(), "");
