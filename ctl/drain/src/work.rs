@@ -24,6 +24,7 @@ use pmig_runtime::lifecycle::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::targets;
 use pmig_sys::procfs;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -74,9 +75,9 @@ fn choose(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Choice> {
     choices
 }
 
-/// Returns the services among `members` that only run the client of a container. They end and return with that.
-fn launchers(members: &[&Member]) -> io::Result<HashSet<String>> {
-    let (clients, mut names) = (plain_clients()?, HashSet::new());
+/// Returns the services among `members` that only run the client of a container, by the name of that. They end and return with it.
+fn launchers(members: &[&Member]) -> io::Result<HashMap<String, String>> {
+    let (clients, mut names) = (plain_clients()?, HashMap::new());
     let (units, containers): (Vec<&Member>, Vec<_>) = members
         .iter()
         .partition(|member| matches!(member.target, Target::Unit(_)));
@@ -97,7 +98,7 @@ fn launchers(members: &[&Member]) -> io::Result<HashSet<String>> {
             names.extend(
                 ContainerUnit::of(&container, true, &mut Vec::new())?
                     .launcher()
-                    .map(str::to_owned),
+                    .map(|unit| (member.name.clone(), unit.to_owned())),
             );
         }
     }
@@ -152,10 +153,15 @@ pub fn find(excepted: &[u32], caller: u32) -> io::Result<ServerWork> {
         &HashSet::new(),
     );
     let launchers = launchers(&Vec::from_iter(members.iter().map(|(member, _)| member)))?;
-    let members = members
+    let (clients, members): (Vec<_>, Vec<_>) = members
         .into_iter()
-        .filter(|(member, _)| !launchers.contains(&member.name));
-    let members = members.map(|(member, _)| Work {
+        .partition(|(member, _)| launchers.values().any(|unit| *unit == member.name));
+    // An exception for such a unit is one for its containers.
+    let has_excepted_launcher = |name: &String| {
+        let mut units = clients.iter().map(|(member, _)| member);
+        units.any(|unit| launchers.get(name) == Some(&unit.name) && excepted.contains(&unit.pid))
+    };
+    let members = members.into_iter().map(|(member, _)| Work {
         name: member.name,
         target: member.target,
         cgroup: member.cgroup,
@@ -168,7 +174,7 @@ pub fn find(excepted: &[u32], caller: u32) -> io::Result<ServerWork> {
     let mut all = ServerWork::default();
     for work in members.chain(jobs) {
         let pids = process_tree::below(&targets::roots(&work.target)?)?;
-        if pids.iter().any(|pid| excepted.contains(pid)) {
+        if pids.iter().any(|pid| excepted.contains(pid)) || has_excepted_launcher(&work.name) {
             all.excepted.push(work.name);
             all.excepted_pids.extend(pids);
         } else {
