@@ -855,6 +855,30 @@ fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
 
 #[test]
 #[ignore = "needs root"]
+fn the_names_of_logins_plumbing_and_archives_clear_nothing_elsewhere() {
+    let mut host = Fixture::new();
+    host.create(
+        0,
+        "/srv/site/.cache/index /var/opt/cloud/state /opt/model.tar.gz",
+    );
+    let file = fs::File::open(host.place("/opt/model.tar.gz"));
+    file.and_then(|file| file.set_modified(std::time::UNIX_EPOCH))
+        .expect("a time");
+    let own = host.start("own.service", &[0], &[(STARTED.0, "100000000")]);
+    (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
+    let found = host.discover("own.service");
+    assert_eq!(
+        summary(&found),
+        ["Copied /srv/site/.cache?", "Copied /var/opt/cloud?"]
+    );
+    assert_eq!(
+        objects(&found, "data-unclaimed"),
+        ["/opt/model.tar.gz (its user's)"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/");

@@ -59,7 +59,7 @@ const OF_A_LOGIN: [&str; 12] = [
     ".Xauthority", ".bash_logout", ".bashrc", ".cache", ".face", ".lesshst", ".profile", ".selected_editor", ".ssh",
     ".sudo_as_admin_successful", ".viminfo", ".wget-hsts",
 ];
-/// Marks the name of what an administrator has downloaded or packed, and left lying.
+/// Marks the name of what an administrator has downloaded or packed, and left lying since before the service's start.
 const ARCHIVES: [&str; 5] = ["deb", "iso", "tar", "tgz", "zip"];
 
 /// An outermost directory or file that may be data.
@@ -79,6 +79,7 @@ struct DataFile {
     uid: u32,
     bytes: u64,
     mtime: i64,
+    atime: i64,
 }
 
 impl DataFile {
@@ -88,6 +89,7 @@ impl DataFile {
             uid: inode.uid(),
             bytes: inode.len(),
             mtime: inode.mtime(),
+            atime: inode.atime(),
         }
     }
 
@@ -137,6 +139,14 @@ fn permitted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// Returns whether `path` is one of [`OF_THE_PLUMBING`], and not the directory of a namesake with an account of its own.
+fn is_of_plumbing(host: &Host, path: &Path) -> io::Result<bool> {
+    let parent = path.parent().and_then(Path::to_str);
+    Ok(matches!(parent, Some("/var/lib" | "/var/spool"))
+        && OF_THE_PLUMBING.contains(&name_of(path))
+        && host.lstat(path)?.is_some_and(|inode| inode.uid() == 0))
+}
+
 /// Returns the path of each [`Area`], and whether that is a directory.
 fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
     let (mut found, mut pending) = (
@@ -146,7 +156,7 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
     while let Some(path) = pending.pop() {
         let class = classify(&path);
         if class == Class::Host
-            || path.starts_with("/var") && OF_THE_PLUMBING.contains(&name_of(&path))
+            || is_of_plumbing(host, &path)?
             || is_configuration(&path)
             || DISPENSABLE
                 .iter()
@@ -248,12 +258,6 @@ struct Judge<'a> {
     known: &'a [&'a Path],
 }
 
-fn is_of_login(file: &Path) -> bool {
-    file.iter().filter_map(OsStr::to_str).any(|name| {
-        OF_A_LOGIN.contains(&name) || name.starts_with('.') && name.ends_with("_history")
-    })
-}
-
 impl<'a> Judge<'a> {
     fn verdict(&self, file: &'a DataFile) -> io::Result<Verdict<'a>> {
         let evidence = self.evidence;
@@ -269,8 +273,12 @@ impl<'a> Judge<'a> {
         }
         // Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
         let innermost = around.first().copied().unwrap_or(&file.path);
+        let in_home = self.names_in_home(&file.path);
+        let is_of_login = |name: &&str| {
+            OF_A_LOGIN.contains(name) || name.starts_with('.') && name.ends_with("_history")
+        };
         if file.is_empty()
-            || is_of_login(&file.path)
+            || in_home.iter().any(is_of_login)
             || evidence.precedes_visit(file.mtime)
             || !evidence.may_be_its(innermost)
         {
@@ -279,11 +287,11 @@ impl<'a> Judge<'a> {
         let outermost = around.last().copied().unwrap_or(&file.path);
         let is_of_package = self.is_of_package(outermost)?;
         let mut extensions = name_of(&file.path).split('.').skip(1);
-        let is_loose_archive =
-            around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
-        // Each login writes hidden files, and timers write in the directories of packages.
-        let is_hidden = |name: &OsStr| name.as_encoded_bytes().starts_with(b".");
-        let is_routine = is_of_package || file.path.iter().any(is_hidden);
+        let is_loose_archive = around.is_empty()
+            && extensions.any(|extension| ARCHIVES.contains(&extension))
+            && !evidence.is_recent(file.mtime.max(file.atime));
+        // Each login writes hidden files in a home, and timers write in the directories of packages.
+        let is_routine = is_of_package || in_home.iter().any(|name| name.starts_with('.'));
         Ok(if is_recent && evidence.has_written() && !is_routine {
             let is_home = self.is_home(innermost);
             Verdict::InDoubt(if is_home { &file.path } else { innermost })
@@ -294,6 +302,20 @@ impl<'a> Judge<'a> {
         } else {
             Verdict::Unclaimed(outermost)
         })
+    }
+
+    /// Returns the components of `file` below the home of root or of a person, if it is in one.
+    fn names_in_home(&self, file: &'a Path) -> Vec<&'a str> {
+        let accounts = self.host.accounts.iter();
+        let people = accounts.filter(|account| LOGIN_UIDS.contains(&account.uid));
+        let mut homes = people
+            .map(|account| &*account.home)
+            .chain(["/home", "/root"].map(Path::new));
+        let rest = homes.find_map(|home| file.strip_prefix(home).ok());
+        rest.into_iter()
+            .flatten()
+            .filter_map(OsStr::to_str)
+            .collect()
     }
 
     fn is_home(&self, directory: &Path) -> bool {

@@ -5,16 +5,17 @@
 
 use crate::host::existing;
 use crate::host::Host;
-use crate::surroundings::comparison::Comparison;
 use nix::libc;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::surroundings::StayingFile;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::io::Read;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::path::PathBuf;
 
 /// More files, or larger ones, are refused without a comparison: both hosts read them during the admission.
 pub(crate) const MAX_FILES: usize = 500;
@@ -52,11 +53,17 @@ pub(crate) fn describe(
     }))
 }
 
-/// Refuses each directory in which this host lacks one of the files. Those of a visited host do not matter at home.
-pub(super) fn compare(host: &Host, comparison: Comparison<'_>) -> io::Result<Vec<Found>> {
+/// Refuses the directories of `files`, where there is no destination to compare them.
+pub(super) fn uncompared(files: &[StayingFile]) -> Vec<Found> {
+    let directories = BTreeSet::from_iter(files.iter().map(|file| &file.directory));
+    let risk = |path: &PathBuf| Found::at(&DATA_UNCLAIMED, path, "its user's");
+    directories.into_iter().map(risk).collect()
+}
+
+/// Refuses each directory in which this host lacks one of the files.
+pub(super) fn compare(host: &Host, files: &[StayingFile]) -> io::Result<Vec<Found>> {
     let mut found = Vec::<Found>::new();
-    let files = comparison.source.files.iter();
-    for file in files.filter(|_| comparison.former.is_none()) {
+    for file in files {
         if found
             .iter()
             .any(|risk| risk.path() == Some(&file.directory))

@@ -90,6 +90,11 @@ impl References {
         })
     }
 
+    /// Returns the risks that a comparison of hosts would decide, for a checkpoint, which has no destination yet.
+    pub fn uncompared(&self) -> Vec<Found> {
+        files::uncompared(&self.files)
+    }
+
     /// `mounted` are the paths of the host that the container sees.
     pub(crate) fn of_container(mounted: impl Iterator<Item = PathBuf>) -> Self {
         Self {
@@ -333,7 +338,7 @@ pub fn compare(
         let (accounts, software) = comparison.expected();
         let mut found = software::compare(host, &[], &software)?;
         found.extend(accounts::compare(accounts)?);
-        found.extend(files::compare(host, comparison)?);
+        found.extend(files::compare(host, &comparison.source.files)?);
         if !comparison.source.ports.is_empty() || !comparison.source.outgoing.is_empty() {
             found.extend(comparison.firewall(&Firewall::load()?, moving));
         }

@@ -631,28 +631,21 @@ fn own_code_needs_the_files_of_its_user_in_the_directories_of_packages() -> io::
     });
     source.write("/var/lib/logrotate/status", "of the host");
     application(&mut source, "true");
-    let refusals = |is_home: bool| {
+    let objects = |found: Vec<Found>| Vec::from_iter(found.into_iter().map(|risk| risk.object));
+    let refusals = || {
         let found = source.discover(APP);
-        let (workload, former) = (Workload::default(), Surroundings::default());
-        assert!(found
-            .found
-            .iter()
-            .all(|own| own.obstacle.code != "data-unclaimed"));
-        let surroundings = Surroundings {
-            files: found.references.files,
-            ..Surroundings::default()
-        };
-        let comparison = Comparison {
-            former: is_home.then_some(&former),
-            ..outward(&workload, &surroundings)
-        };
-        let found = files::compare(&destination.host(), comparison)?;
-        io::Result::Ok(Vec::from_iter(found.into_iter().map(|risk| risk.object)))
+        let is_unclaimed = |own: &Found| own.obstacle.code == "data-unclaimed";
+        assert!(!found.found.iter().any(is_unclaimed));
+        files::compare(&destination.host(), &found.references.files).map(objects)
     };
-    assert_eq!(refusals(false)?, [""; 0]);
+    assert_eq!(refusals()?, [""; 0]);
+    assert_eq!(
+        objects(source.discover(APP).references.uncompared()).len(),
+        4
+    );
     source.write("/var/www/html/index.html", "a report");
     source.create(0, "/var/lib/db/metrics /var/lib/tool/1 /var/lib/tool/2");
-    let found = refusals(false)?;
+    let found = refusals()?;
     assert_eq!(
         found[0],
         "/var/lib/db (the destination lacks /var/lib/db/metrics)"
@@ -662,7 +655,6 @@ fn own_code_needs_the_files_of_its_user_in_the_directories_of_packages() -> io::
         found[2..],
         ["/var/www (the destination has another /var/www/html/index.html)"]
     );
-    assert_eq!(refusals(true)?, [""; 0]);
     Ok(())
 }
 

@@ -184,6 +184,8 @@ impl HostMachine {
         }
         if is_migration {
             triggers::describe(&mut discovery.workload, &pids).map_err(&failed)?;
+        } else {
+            discovery.found.extend(discovery.references.uncompared());
         }
         let image = supervised.container.as_ref().map(|own| &own.image);
         if is_migration && geteuid().is_root() {
