@@ -445,11 +445,7 @@ def saved() -> None:
         code, text = ask("run", 0, f"pmigctl checkpoint {unit}.service {checkpoint}")
         assert code != 0 and "data-diverges" in text, (code, text)
         run(0, f"pmigctl checkpoint --accept data-diverges {unit}.service {checkpoint} && rm {checkpoint}")
-        save = f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint}"
-        # nginx has put a page of root's there.
-        code, text = ask("run", 0, save)
-        assert code != 0 and "data-unclaimed" in text and "/var/www" in text, (code, text)
-        run(0, f"{save} --accept data-unclaimed && touch {data}/other")
+        run(0, f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint} && touch {data}/other")
         code, text = ask("run", 0, f"pmigctl restore --detach {checkpoint}")
         assert code != 0 and "data-mixed" in text, (code, text)
         run(0, f"rm -r {data} && pmigctl restore --detach {checkpoint}")

@@ -177,6 +177,8 @@ def computed_path() -> None:
         is_refused("reporter.service", {"data-unclaimed": f"/var/www (the destination lacks {page})"})
         write(1, page, "of this year")
         is_refused("reporter.service", {})
+        code, text = ask("run", 0, "pmigctl checkpoint --stop --with-data reporter.service /var/tmp/reporter.pmig")
+        assert code != 0 and "/var/www (its user's)" in text and "data-unclaimed" in text, (code, text)
         write(1, page, "of last year")
         is_refused("reporter.service", {"data-unclaimed": f"has another {page}"})
         move("reporter", 0, "--copy-dir /var/www")
