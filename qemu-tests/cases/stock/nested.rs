@@ -26,9 +26,19 @@ fn case(name: &str, nested: &'static [usize], scripts: &'static [&str]) -> Case 
 }
 
 pub(super) fn cases() -> Vec<Case> {
-    vec![case(
-        "a host's services move into it and back",
-        &[1],
-        &["stock_data.py redis", "stock_services.py triggers"],
-    )]
+    vec![
+        case(
+            "a host's services move into it and back",
+            &[1],
+            &["stock_data.py redis", "stock_services.py triggers"],
+        ),
+        case(
+            "between two, a job keeps its terminal and its files, and Docker its container",
+            &[0, 1],
+            &[
+                "stock_programs.py sqlite",
+                "stock_volumes.py bind_mounts_arrive",
+            ],
+        ),
+    ]
 }
