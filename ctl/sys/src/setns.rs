@@ -2,6 +2,7 @@
 //! Runs closures in helper threads that enter other namespaces (setns(2)).
 
 use crate::gone::UnlessGone;
+use crate::process;
 use crate::procfs;
 use nix::sched::setns;
 use nix::sched::unshare;
@@ -56,9 +57,8 @@ pub fn within<T: Send>(
 /// Runs `work` in a new thread in the host's namespaces, whichever the caller is in.
 pub fn outside<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     aside(|| {
-        for kind in OTHERS.into_iter().chain([CloneFlags::CLONE_NEWNS]) {
-            setns(file("self", kind)?, kind)?;
-        }
+        let kinds = CloneFlags::from_iter(OTHERS) | CloneFlags::CLONE_NEWNS;
+        setns(process::pidfd_open(std::process::id())?, kinds)?;
         work()
     })
 }

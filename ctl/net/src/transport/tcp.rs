@@ -103,6 +103,7 @@ impl TcpPort {
     pub(crate) fn listen(address: SocketAddr) -> io::Result<Self> {
         let listener = super::bind::tcp(address)?;
         listener.set_nonblocking(true)?;
+        set_options(&listener)?;
         let port = listener.local_addr()?.port();
         Ok(Self { listener, port })
     }
@@ -115,9 +116,8 @@ impl Listener for TcpPort {
         }
         match self.listener.accept() {
             Ok((stream, _)) => {
-                stream.set_nonblocking(false)?;
                 buffers::set_receive(stream.as_fd(), buffers::NEAR_BYTES);
-                Ok(Some(Box::new(prepare(stream)?)))
+                Ok(Some(Box::new(TcpConnection { stream, name: None })))
             }
             // The caller has already disconnected.
             Err(error) if is_transient(&error) => Ok(None),
@@ -246,13 +246,22 @@ pub(crate) fn is_transient(error: &io::Error) -> bool {
     )
 }
 
+/// The connections of a listener inherit these options.
+fn set_options(socket: &impl AsFd) -> io::Result<()> {
+    setsockopt(socket, sockopt::TcpNoDelay, &true)?;
+    setsockopt(socket, sockopt::KeepAlive, &true)?;
+    setsockopt(socket, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepCount, &PROBES)?;
+    Ok(setsockopt(
+        socket,
+        sockopt::TcpUserTimeout,
+        &USER_TIMEOUT_MS,
+    )?)
+}
+
 fn prepare(stream: TcpStream) -> io::Result<TcpConnection> {
-    stream.set_nodelay(true)?;
-    setsockopt(&stream, sockopt::KeepAlive, &true)?;
-    setsockopt(&stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
-    setsockopt(&stream, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
-    setsockopt(&stream, sockopt::TcpKeepCount, &PROBES)?;
-    setsockopt(&stream, sockopt::TcpUserTimeout, &USER_TIMEOUT_MS)?;
+    set_options(&stream)?;
     Ok(TcpConnection { stream, name: None })
 }
 
@@ -262,8 +271,35 @@ mod tests {
     use nix::mount::mount;
     use nix::mount::MsFlags;
     use nix::sched::unshare;
-    use nix::sched::CloneFlags;
     use nix::sys::socket::getsockopt;
+    use std::fs;
+
+    #[test]
+    fn an_accepted_connection_has_the_options_of_an_opened_one() -> io::Result<()> {
+        let port = TcpPort::listen(([127, 0, 0, 1], 0).into())?;
+        let opened = prepare(TcpStream::connect(("127.0.0.1", port.port()))?)?.stream;
+        assert!(wait_readable(
+            port.listener.as_fd(),
+            Duration::from_secs(60)
+        )?);
+        let (accepted, _) = port.listener.accept()?;
+        let options = |stream: &TcpStream| {
+            let flags = nix::fcntl::fcntl(stream, nix::fcntl::FcntlArg::F_GETFL)?;
+            io::Result::Ok((
+                (
+                    flags,
+                    stream.nodelay()?,
+                    getsockopt(stream, sockopt::KeepAlive)?,
+                ),
+                getsockopt(stream, sockopt::TcpKeepIdle)?,
+                getsockopt(stream, sockopt::TcpKeepInterval)?,
+                getsockopt(stream, sockopt::TcpKeepCount)?,
+                getsockopt(stream, sockopt::TcpUserTimeout)?,
+            ))
+        };
+        assert_eq!(options(&accepted)?, options(&opened)?);
+        Ok(())
+    }
 
     #[test]
     fn keepalive_outlasts_the_peer_timeout() {

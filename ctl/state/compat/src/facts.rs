@@ -103,8 +103,12 @@ pub struct HostFacts {
 impl HostFacts {
     /// Collects the facts about this host, and about its module if it is loaded.
     pub fn collect(module: Option<&ModuleInfo>) -> Result<Self, HostError> {
+        let hostname = nix::unistd::gethostname().map_err(|errno| HostError::Read {
+            path: "the host name".into(),
+            source: errno.into(),
+        })?;
         Ok(Self {
-            hostname: read(&procfs::path::sysctl("kernel/hostname"))?,
+            hostname: hostname.to_string_lossy().into_owned(),
             module_version: module
                 .map(|module| module.version.clone())
                 .unwrap_or_default(),

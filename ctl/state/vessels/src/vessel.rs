@@ -30,6 +30,8 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +56,8 @@ pub struct Vessel {
     depth: usize,
     /// Whether its parent is the spawner, though it is in a PID namespace.
     is_outer_child: bool,
+    /// Whether [`Self::relax_limits`] has run.
+    is_relaxed: AtomicBool,
     pub timeout: Duration,
     pub capabilities: (u64, u64),
     /// What was written to its procfs files before the freeze, by name.
@@ -99,6 +103,7 @@ impl Vessel {
             threads: HashMap::from([(own_pid, leader)]),
             depth,
             is_outer_child: false,
+            is_relaxed: AtomicBool::new(false),
             timeout,
             capabilities: process::own_capabilities(),
             preset: Vec::new(),
@@ -354,6 +359,7 @@ impl Vessel {
             threads: HashMap::new(),
             depth: self.depth,
             is_outer_child: self.is_outer_child,
+            is_relaxed: AtomicBool::new(false),
             timeout: self.timeout,
             capabilities: self.capabilities,
             preset: Vec::new(),
@@ -516,6 +522,9 @@ impl Vessel {
 
     /// Lifts the resource limits during restore. The process's own limits are set at the end.
     pub fn relax_limits(&self, descriptors: u64) -> Result<(), VesselError> {
+        if self.is_relaxed.load(Ordering::Relaxed) {
+            return self.raise_fd_limit(descriptors);
+        }
         let pid = self.pid;
         for resource in
             (0..pmig_wire::process::LIMIT_COUNT as u32).filter(|one| *one != RLIMIT_NOFILE)
@@ -529,6 +538,7 @@ impl Vessel {
                     )))?;
             }
         }
+        self.is_relaxed.store(true, Ordering::Relaxed);
         self.raise_fd_limit(descriptors)
     }
 

@@ -33,8 +33,6 @@ use std::os::fd::OwnedFd;
 
 /// A dump datagram has up to 64 KiB, and an error echoes the request before its extack message.
 const RECEIVE_BUFFER: usize = 256 * 1024;
-/// `SO_RCVBUF` of the socket.
-const SOCKET_BUFFER: usize = 1024 * 1024;
 /// Maximum size of a record stream. A larger one means that the module is malfunctioning.
 const MAX_RECORDS: usize = 256 * 1024 * 1024;
 
@@ -101,8 +99,6 @@ impl NetlinkKernel {
     pub fn connect_any_version() -> Result<Self, KernelError> {
         let socket = connect()?;
         socket.enable_ext_ack(true)?;
-        // Only a hint: a long dump continues as its datagrams are read.
-        socket.set_recv_buffer_size(SOCKET_BUFFER)?;
         let mut kernel = Self {
             socket,
             family: 0,

@@ -54,9 +54,9 @@ pub fn lost_filters(tree: &Tree) -> Vec<Found> {
     ] {
         let is_confined = || {
             for hook in hooks {
-                let of_host = programs(Ok(CGROUPS.into()), *hook)?;
                 for image in &tree.processes {
-                    if programs(cgroup_directory(image.host_pid()), *hook)? > of_host {
+                    let count = programs(cgroup_directory(image.host_pid()), *hook)?;
+                    if count > 0 && count > programs(Ok(CGROUPS.into()), *hook)? {
                         return Ok(true);
                     }
                 }

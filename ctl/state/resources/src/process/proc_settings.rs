@@ -11,17 +11,20 @@ use pmig_wire::record::Reader;
 use pmig_wire::thread::Thread;
 use std::collections::BTreeSet;
 use std::fs;
+use std::sync::OnceLock;
 
 /// Returns a risk for each such setting of these processes, which `records` describe.
 pub fn notes(pids: &[u32], records: &[u8]) -> Vec<Found> {
     let read =
         |task: &str, name: &str| procfs::read(procfs::path::of(task, name)).unwrap_or_default();
-    let own_projects = read("self", "projid_map");
+    // A map is written only once.
+    static OWN_PROJECTS: OnceLock<Vec<u8>> = OnceLock::new();
+    let own_projects = OWN_PROJECTS.get_or_init(|| read("self", "projid_map"));
     let has_resctrl = read("self", "cpu_resctrl_groups").starts_with(b"res:/");
     let mut objects = BTreeSet::new();
     for pid in pids {
         let projects = read(&pid.to_string(), "projid_map");
-        if !projects.is_empty() && projects != own_projects {
+        if !projects.is_empty() && projects != *own_projects {
             objects.insert(format!("the projid_map of process {pid}"));
         }
         let threads = has_resctrl.then(|| fs::read_dir(procfs::path::threads(*pid)).ok());
