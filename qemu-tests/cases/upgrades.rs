@@ -79,11 +79,10 @@ fn state(cluster: &Cluster, series: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let told = agents.pmigctl(0, "doctor --peer node2")?;
     let says = |text: &str| told.text().contains(text);
+    // Debian's builds of neighbouring series may have the same vDSO.
+    let knows_vdso = says("redirected") || series == "7.2" && says("the same code");
     ensure!(
-        told.success()
-            && says(&format!("builds: {series}."))
-            && says("here, 7.3.")
-            && says("redirected"),
+        told.success() && says(&format!("builds: {series}.")) && says("here, 7.3.") && knows_vdso,
         "{told}"
     );
     for program in [

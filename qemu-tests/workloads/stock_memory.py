@@ -181,7 +181,9 @@ def limit() -> None:
         unit = "/run/systemd/system/churned.service"
         install = f"printf '[Service]\\nType=forking\\nSlice=pmig.slice\\nExecStart={PROGRAM} idle 16\\n' >{unit}"
         remove = f"systemctl stop churned; rm {unit}"
-        with changed(1, install, remove), changed(0, f"{install}; systemctl start churned", remove):
+        # Its slice must have the same settings on both hosts.
+        start = f"{install}; {set_limit}=40M; systemctl start churned"
+        with changed(1, install, remove), changed(0, start, f"{remove}; {set_limit}=infinity"):
             until(0, 'test -z "$(ls /proc/$(systemctl show -P MainPID churned)/fd)"')
             for strategy in ("auto", "stop-and-copy", "post-copy"):
                 code, text = ask("run", 0, f"{TOOL} migrate --strategy {strategy} churned.service node2")
