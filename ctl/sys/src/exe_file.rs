@@ -37,6 +37,8 @@ pub fn unmap(_: &Forker) -> io::Result<()> {
         let writable = libc::PROT_READ | libc::PROT_WRITE;
         let private = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         let fixed = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
+        // The kernel reads all 64 bits. glibc's `mprotect` passes on the upper half of its `int`, which is undefined.
+        let protection = libc::c_long::from(mapping.protection);
         // SAFETY: the copy takes the place of the mapping with the same bytes and protection. There is no other thread that
         // could write to it meanwhile, and this one writes no static.
         unsafe {
@@ -45,7 +47,7 @@ pub fn unmap(_: &Forker) -> io::Result<()> {
             if mapping.protection != libc::PROT_NONE {
                 libc::memcpy(new, old, length);
             }
-            check_errno(libc::mprotect(new, length, mapping.protection).into())?;
+            check_errno(libc::syscall(libc::SYS_mprotect, new, length, protection))?;
             check_errno(libc::mremap(new, length, length, fixed, old) as libc::c_long)?;
         }
     }
