@@ -9,6 +9,7 @@ doc: >-
   hello and status need CAP_SYS_PTRACE too. A session is owned by the socket that created it and takes requests only
   from that socket, except for send-pages and receive-pages. When the socket closes, a source session thaws its tasks
   and a destination session kills its vessels. A committed session instead waits for another socket to adopt it.
+  PIDs are those of the caller's PID namespace, and it sees only the sessions that were opened there.
 
 definitions:
   -
