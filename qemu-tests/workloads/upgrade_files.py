@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""Replaces files as dpkg does. Each gets a new inode and mtime, and an ELF file another build ID."""
+"""Replaces files as dpkg does. Each gets a new inode and mtime. An ELF file gets another build ID, and any other one more byte."""
 
+import os
 import shutil
 import struct
 import sys
@@ -17,4 +18,7 @@ for name in sys.argv[1:]:
         if head.startswith(b"\x7fELF"):
             offset = file.seek(head.index(NOTE) + len(NOTE))
             file.write(bytes([(head[offset] + 1) % 256]))
+        else:
+            file.seek(0, os.SEEK_END)
+            file.write(b"\n")
     Path(new).rename(path)
