@@ -17,7 +17,7 @@ fn case(name: &str, nested: &'static [usize], scripts: &'static [&str]) -> Case 
         let servers = cluster.stock_servers()?;
         (scripts.iter()).try_for_each(|script| play(cluster, &servers, script).map(drop))
     };
-    let case = Case::new(&format!("agent_runs_in_a_container: {name}"), body);
+    let case = Case::new(format!("agent_runs_in_a_container: {name}"), body);
     case.stock()
         .fresh()
         .needs(Need::ExtraPackages)
