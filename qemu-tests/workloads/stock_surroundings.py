@@ -20,7 +20,7 @@ from home_harness import (
     write,
 )
 from stock_containers import image
-from stock_data import move
+from stock_data import main_pid, move, runs_only_on
 from stock_volumes import ROOTLESS
 
 DEFAULT_DROP = {
@@ -178,7 +178,7 @@ def computed_path() -> None:
         write(1, page, "of this year")
         is_refused("reporter.service", {})
         code, text = ask("run", 0, "pmigctl checkpoint --stop --with-data reporter.service /var/tmp/reporter.pmig")
-        assert code != 0 and "/var/www (its user's)" in text and "data-unclaimed" in text, (code, text)
+        assert code != 0 and "/var/www (not compared with a destination)" in text and "data-unclaimed" in text, (code, text)
         write(1, page, "of last year")
         is_refused("reporter.service", {"data-unclaimed": f"has another {page}"})
         move("reporter", 0, "--copy-dir /var/www")
@@ -187,6 +187,32 @@ def computed_path() -> None:
     for host in (0, 1):
         until(host, f"grep -qx 'of {('this', 'last')[host]} year' {page}")
         run(host, f"rm -f {page} {program}")
+
+
+def late_write() -> None:
+    """A script writes and closes its first report after the survey."""
+    program, report = "/usr/local/bin/latecomer", "/srv/reports/first"
+    act = "my $path = join '/', '', qw(srv reports); mkdir $path; open my $file, '>', $path . '/first'; print $file 'total'"
+    write(0, program, f"$SIG{{USR1}} = sub {{ {act} }}; sleep 86400 while 1")
+    with custom_unit("latecomer", f"ExecStart=/usr/bin/perl {program}"):
+        pid = main_pid(0, "latecomer")
+        ask("start", 0, "--fault source:freeze:delay=10000")
+        migrate = "pmigctl migrate latecomer.service node2 >/run/late.out 2>&1; echo $? >/run/late.status"
+        run(0, f"rm -f /run/late.status; setsid --fork sh -c '{migrate}' </dev/null &>/dev/null")
+        is_held = "pmigctl status | grep -qw freeze"
+        until(0, is_held)
+        run(0, f"kill -USR1 {pid}")
+        until(0, f"test -s {report}")
+        run(0, is_held)
+        until(0, "test -s /run/late.status")
+        status, _, text = run(0, "cat /run/late.status /run/late.out").partition("\n")
+        assert status != "0" and "/srv/reports (changed just now)" in text and "--copy-dir" in text, (status, text)
+        runs_only_on(0, "latecomer", pid)
+        move("latecomer", 0, "--copy-dir /srv/reports")
+        assert run(1, f"cat {report}") == "total"
+        move("latecomer", 1, "--copy-dir /srv/reports")
+    for host in (0, 1):
+        run(host, f"rm -rf /srv/reports {program}")
 
 
 def mail_server() -> None:
@@ -238,6 +264,6 @@ def published_port(engine: str) -> None:
 
 if __name__ == "__main__":
     main(
-        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, computed_path, mail_server)}
+        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, computed_path, late_write, mail_server)}
         | {f"published_{engine}": partial(published_port, engine) for engine in DEFAULT_DROP}
     )

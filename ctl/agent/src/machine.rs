@@ -120,6 +120,8 @@ pub(crate) struct Captured {
     pub(crate) memory_bytes: u64,
     /// Bytes of memory left for post-copy.
     pub(crate) later_bytes: u64,
+    /// The risks that the records do not show.
+    pub(crate) risks: Vec<ObstacleReport>,
 }
 
 /// The parameters of the pre-copy rounds.

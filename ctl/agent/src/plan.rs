@@ -141,6 +141,12 @@ impl Plan {
         self.goal != Goal::Host
     }
 
+    /// Returns whether the data of a service goes along with its frozen processes.
+    pub(crate) fn takes_data(&self) -> bool {
+        !self.request.dry_run
+            && (self.goal == Goal::Host || self.checkpoint_data == CheckpointData::Saved)
+    }
+
     /// See [`pmig_host::workload::Workload::is_in_place`].
     pub(crate) fn is_in_place(&self) -> bool {
         let discovery = self

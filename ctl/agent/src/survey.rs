@@ -2,6 +2,7 @@
 //! The result of the admission scan of running processes.
 
 use pmig_core::obstacle::source::TIE_LISTENER;
+use pmig_discovery::LateWrites;
 use pmig_proto::printable;
 use pmig_proto::CopyMode;
 use pmig_proto::ObstacleReport;
@@ -12,7 +13,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 
 /// The result of surveying running processes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Survey {
     /// The PID of the first process on its host, or 0 if unknown.
     pub(crate) pid: u32,
@@ -30,6 +31,8 @@ pub(crate) struct Survey {
     pub(crate) user: String,
     /// The surroundings of a job or of a container that its user moves, as JSON, or empty. A workload has them in its records.
     pub(crate) ports: Vec<u8>,
+    /// On the source, for a service whose data goes along.
+    pub(crate) late_writes: Option<LateWrites>,
 }
 
 impl Survey {

@@ -93,6 +93,11 @@ pub(crate) fn classify(path: &Path) -> Class {
     }
 }
 
+/// Returns whether the search for unclaimed data reads anything at or below `path`.
+pub(crate) fn may_hold_data(path: &Path) -> bool {
+    classify(path) != Class::Host || path.starts_with("/usr")
+}
+
 /// Returns the outermost directory of `path`, or `path` itself, that may be a workload's.
 pub(crate) fn top(path: &Path) -> Option<&Path> {
     path.ancestors()

@@ -14,6 +14,7 @@ mod mounts;
 mod host;
 mod processes;
 
+mod changes;
 mod claim;
 mod declarations;
 mod dpkg;
@@ -27,10 +28,13 @@ mod system_files;
 mod evidence;
 pub mod surroundings;
 
+mod unclaimed;
+
+mod late_writes;
+
 mod discovered;
 
 mod items;
-mod unclaimed;
 
 mod workloads;
 
@@ -38,11 +42,12 @@ mod workloads;
 mod tests;
 
 pub use firewall::Openings;
-pub use unclaimed::reconcile_group;
+pub use late_writes::LateWrites;
 
 use crate::host::on_host;
 use crate::processes::Processes;
 pub use discovered::join_surroundings;
+pub use discovered::reconcile_group;
 pub use discovered::Discovery;
 pub use discovered::Overrides;
 use pmig_host::found::Found;

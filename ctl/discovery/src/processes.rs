@@ -136,6 +136,11 @@ fn has_written(pid: u32) -> io::Result<bool> {
 struct Namespaces(BTreeMap<PathBuf, Option<Mounts>>);
 
 impl Namespaces {
+    fn new() -> io::Result<Self> {
+        let own = fs::read_link("/proc/thread-self/ns/mnt")?;
+        Ok(Self([(own, None)].into()))
+    }
+
     /// Returns the mounts that a process sees, and whether it is the first to show them.
     fn of(&mut self, pid: u32) -> io::Result<(Option<&Mounts>, bool)> {
         let id = fs::read_link(format!("/proc/{pid}/ns/mnt"))?;
@@ -163,17 +168,9 @@ fn is_in(cgroups: &[String], pid: u32) -> io::Result<bool> {
 }
 
 impl Processes {
-    /// Reads all processes. Those of the service `unit`, or of a container if that is `None`, are `pids`. Those in the cgroups of
-    /// its `group` do not stay.
-    pub(crate) fn gather(
-        pids: &[u32],
-        unit: Option<&str>,
-        group: &[String],
-        host: &Mounts,
-    ) -> io::Result<Self> {
-        let mut all = Self::default();
-        let mut namespaces =
-            Namespaces([(fs::read_link("/proc/thread-self/ns/mnt")?, None)].into());
+    /// Reads only `pids`, which are the processes of the service `unit`, or of a container if that is `None`.
+    pub(crate) fn own(pids: &[u32], unit: Option<&str>, host: &Mounts) -> io::Result<Self> {
+        let (mut all, mut namespaces) = (Self::default(), Namespaces::new()?);
         for &pid in pids {
             let result = namespaces.of(pid).and_then(|(view, is_first)| {
                 if is_first || (view.is_none() && all.views.iter().all(Option::is_some)) {
@@ -197,6 +194,17 @@ impl Processes {
                 result?;
             }
         }
+        Ok(all)
+    }
+
+    /// Like [`Self::own`], with all other processes. Those in the cgroups of its `group` do not stay.
+    pub(crate) fn gather(
+        pids: &[u32],
+        unit: Option<&str>,
+        group: &[String],
+        host: &Mounts,
+    ) -> io::Result<Self> {
+        let (mut all, mut namespaces) = (Self::own(pids, unit, host)?, Namespaces::new()?);
         if all.views.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,

@@ -94,6 +94,14 @@ fn objects<'a>(discovery: &'a Discovery, code: &str) -> Vec<&'a str> {
         .collect()
 }
 
+/// Lists the directories whose files the destination compares.
+fn compared(discovery: &Discovery) -> Vec<&str> {
+    let files = discovery.references.files.iter();
+    let mut directories = Vec::from_iter(files.filter_map(|file| file.directory.to_str()));
+    directories.dedup();
+    directories
+}
+
 impl Fixture {
     pub(crate) fn new() -> Self {
         let fixture = Self {
@@ -847,10 +855,7 @@ fn own_code_may_have_used_a_home_a_web_root_and_files_of_an_earlier_run() {
     (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
     let found = host.discover("own.service");
     assert_eq!(summary(&found), ["Copied /root/out?"]);
-    assert_eq!(
-        objects(&found, "data-unclaimed"),
-        ["/data (its user's)", "/var/www (its user's)"]
-    );
+    assert_eq!(compared(&found), ["/data", "/var/www"]);
 }
 
 #[test]
@@ -871,69 +876,126 @@ fn the_names_of_logins_plumbing_and_archives_clear_nothing_elsewhere() {
         summary(&found),
         ["Copied /srv/site/.cache?", "Copied /var/opt/cloud?"]
     );
-    assert_eq!(
-        objects(&found, "data-unclaimed"),
-        ["/opt/model.tar.gz (its user's)"]
-    );
+    assert_eq!(compared(&found), ["/opt/model.tar.gz"]);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn own_code_is_refused_while_its_user_has_files_that_nothing_accounts_for() {
+fn the_files_of_its_user_are_compared_for_own_code() {
     let mut host = Fixture::new();
-    host.install("tool", "", "/var/lib/tool/");
-    host.create(0, "/root/.bashrc /root/.psql_history /root/.ssh/id /opt/app.tar.gz /var/lib/tool/state /srv/other/1");
-    host.install("unlisted", "", "/usr/bin/unlisted");
-    host.create(DB, "/var/lib/db/");
     host.create(
         0,
-        "/var/www/html/index.html /var/lib/db/upgraded /var/lib/unlisted/state",
+        "/root/.psql_history /root/.ssh/authorized_keys /opt/app.tar.gz /srv/other/1",
     );
     host.start("other.service", &[0], &[]);
     host.start("packaged.service", &[0], &[]);
     host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());
-    assert_eq!(
-        objects(&host.discover("own.service"), "data-unclaimed"),
-        [""; 0]
-    );
+    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
     // It has used none of them since its start.
+    host.install("tool", "", "/var/lib/tool/");
     host.create(
         0,
-        "/root/.state /srv/monthly/a/1 /srv/monthly/b/1 /var/lib/misc/counter",
+        "/root/.ssh/id /srv/monthly/a/1 /srv/monthly/b/1 /var/lib/tool/state",
     );
-    assert_eq!(
-        objects(&host.discover("own.service"), "data-unclaimed"),
-        [
-            "/root/.state (its user's)",
-            "/srv/monthly (its user's)",
-            "/var/lib/misc/counter (its user's)"
-        ]
-    );
-    assert_eq!(
-        objects(&host.discover("packaged.service"), "data-unclaimed"),
-        [""; 0]
-    );
+    let all = ["/root/.ssh", "/srv/monthly", "/var/lib/tool"];
+    let found = host.discover("own.service");
+    assert_eq!(compared(&found), all);
+    assert_eq!(objects(&found, "data-unclaimed"), [""; 0]);
+    assert_eq!(found.references.uncompared().len(), all.len());
+    assert_eq!(compared(&host.discover("packaged.service")), [""; 0]);
     host.overrides.claimed_by_group = paths("/srv/monthly/a /srv/monthly/b");
-    assert_eq!(
-        objects(&host.discover("own.service"), "data-unclaimed").len(),
-        2
-    );
+    assert_eq!(compared(&host.discover("own.service")), [all[0], all[2]]);
     // They are older than its visit.
     host.overrides = Overrides {
         visits_since: Some(i64::MAX),
         ..Overrides::default()
     };
-    assert_eq!(
-        objects(&host.discover("own.service"), "data-unclaimed"),
-        [""; 0]
-    );
+    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
     host.overrides.visits_since = None;
-    host.overrides.added = paths("/srv/monthly /root/.state");
-    host.overrides.excluded = paths("/var/lib/misc/counter");
+    host.overrides.added = paths("/srv/monthly /root/.ssh");
+    host.overrides.excluded = paths("/var/lib/tool");
+    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
+
+    let large = fs::File::create(host.place("/srv/large"));
+    large
+        .and_then(|file| file.set_len(1 << 30))
+        .expect("a file");
     assert_eq!(
         objects(&host.discover("own.service"), "data-unclaimed"),
-        [""; 0]
+        ["/srv/large (not compared with a destination)"]
     );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_of_other_users_are_compared_once_they_are_used() {
+    let mut host = Fixture::new();
+    host.install("db", "", "/var/lib/db/");
+    let all = "/srv/assets/1 /srv/secret/1 /home/ann/1 /var/lib/db/1";
+    host.create(DB, all);
+    let closed = fs::Permissions::from_mode(0o600);
+    fs::set_permissions(host.place("/srv/secret/1"), closed).expect("a mode");
+    host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
+    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
+    for path in all.split(' ') {
+        let written = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
+        let file = fs::File::open(host.place(path));
+        file.and_then(|file| file.set_times(written))
+            .expect("a time");
+    }
+    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
+}
+
+/// After random changes, the search that follows them agrees with a new survey.
+#[test]
+#[ignore = "needs root"]
+fn late_writes_are_found_as_a_new_survey_would() {
+    const ACTS: [&str; 12] = [
+        "echo new >srv/new",
+        "mkdir -p data/a/b && echo new >data/a/b/new",
+        "echo more >>srv/old/1",
+        ": >srv/old/1",
+        "rm -rf srv/old",
+        "mv var/lib/own/spool srv/done",
+        "ln var/lib/own/db srv/old/link",
+        "echo new >srv/temporary && rm srv/temporary",
+        "echo more >>var/lib/own/db",
+        "echo line >>var/log/own.log",
+        "echo line >>root/.bash_history",
+        "cd var/lib/own && seq 17000 | xargs touch",
+    ];
+    for seed in 0..48 {
+        let mut host = Fixture::new();
+        host.create(
+            0,
+            "/srv/old/1 /var/lib/own/db /var/lib/own/spool/1 /var/log/ /root/",
+        );
+        let past = fs::FileTimes::new()
+            .set_modified(std::time::UNIX_EPOCH)
+            .set_accessed(std::time::UNIX_EPOCH);
+        let file = fs::File::open(host.place("/srv/old/1"));
+        file.and_then(|file| file.set_times(past)).expect("a time");
+        let own = host.start("own.service", &[0], &[(STARTED.0, "100000000")]);
+        (own.program, own.has_written) = (Some("/usr/bin/own".into()), true);
+        (host.overrides.added, host.overrides.watches) = (paths("/var/lib/own"), true);
+        let first = host.discover("own.service");
+        let late = first.late_writes.as_ref().expect("a watch");
+        let find = || late.find_in(&host.host(), || Ok(host.running.clone()));
+        let state = |found: &Discovery| (summary(found), found.references.files.clone());
+        // Each act comes first four times, but that which overflows the queue only once.
+        let later = (0..seed / ACTS.len()).map(|step| (seed * 7 + step * 5) % (ACTS.len() - 1));
+        let first_act = Some(seed % ACTS.len()).filter(|act| *act == seed || *act < ACTS.len() - 1);
+        for act in first_act.into_iter().chain(later).map(|act| ACTS[act]) {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", act]).current_dir(host.root.path());
+            shell.stderr(Stdio::null()).status().expect("a shell");
+            let differs = state(&host.discover("own.service")) != state(&first);
+            for _ in 0..2 {
+                let found = find().expect("a search");
+                assert_eq!(!found.is_empty(), differs, "{seed}: {act}: {found:?}");
+            }
+        }
+    }
 }
 
 #[test]

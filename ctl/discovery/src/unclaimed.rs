@@ -3,7 +3,6 @@
 
 use crate::claim::Claim;
 use crate::claim::Sign;
-use crate::discovered::Discovery;
 use crate::dpkg::Lists;
 use crate::evidence::Evidence;
 use crate::host::Host;
@@ -16,10 +15,10 @@ use crate::service::Service;
 use crate::surroundings::files;
 use crate::system_files;
 use crate::system_files::Signs;
+use nix::libc;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::surroundings::StayingFile;
-use pmig_host::workload::DataItem;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -48,16 +47,18 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
 ];
+/// Packages list it, but the administrator fills it.
+const WEB_ROOT: &str = "/var/www";
 /// Only what a service's own account has written there counts.
 const SCRATCH: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Begins the directories of `PrivateTmp=`, which move with their service.
 const PRIVATE_TMP: &str = "systemd-private-";
-const REASON: &str = "its account has files there";
-/// What a login leaves in a home, besides the histories of interactive programs.
+pub(crate) const REASON: &str = "its account has files there";
+/// What only logins and interactive programs use in a home, besides their histories. `.cache` is dispensable by its definition.
 #[rustfmt::skip]
-const OF_A_LOGIN: [&str; 12] = [
-    ".Xauthority", ".bash_logout", ".bashrc", ".cache", ".face", ".lesshst", ".profile", ".selected_editor", ".ssh",
-    ".sudo_as_admin_successful", ".viminfo", ".wget-hsts",
+const OF_A_LOGIN: [&str; 10] = [
+    ".Xauthority", ".bash_logout", ".cache", ".face", ".lesshst", ".selected_editor", ".sudo_as_admin_successful", ".viminfo",
+    ".wget-hsts", "authorized_keys",
 ];
 /// Marks the name of what an administrator has downloaded or packed, and left lying since before the service's start.
 const ARCHIVES: [&str; 5] = ["deb", "iso", "tar", "tgz", "zip"];
@@ -79,17 +80,22 @@ struct DataFile {
     uid: u32,
     bytes: u64,
     mtime: i64,
-    atime: i64,
+    /// When it was last read, unless it has been written since.
+    read_at: Option<i64>,
+    /// The rights of the [`Reader`], as the bits for others.
+    rights: u32,
 }
 
 impl DataFile {
-    fn new((path, inode): (PathBuf, Metadata)) -> Self {
+    fn new(path: PathBuf, inode: &Metadata, reader: &Reader) -> Self {
+        let is_read = (inode.atime(), inode.atime_nsec()) > (inode.mtime(), inode.mtime_nsec());
         Self {
             path,
             uid: inode.uid(),
             bytes: inode.len(),
             mtime: inode.mtime(),
-            atime: inode.atime(),
+            read_at: is_read.then_some(inode.atime()),
+            rights: reader.rights(inode),
         }
     }
 
@@ -121,8 +127,16 @@ impl Reader {
         self.uids.contains(&0)
     }
 
+    /// Returns the rights that it may have, as the bits for others. With an ACL, the group's bits are the most that anyone gets.
+    fn rights(&self, inode: &Metadata) -> u32 {
+        match self.is_root() || self.uids.contains(&inode.uid()) {
+            true => 0o7,
+            false => (inode.mode() | inode.mode() >> 3) & 0o7,
+        }
+    }
+
     fn may_enter(&self, directory: &Metadata) -> bool {
-        self.is_root() || self.uids.contains(&directory.uid()) || directory.mode() & 0o011 != 0
+        self.rights(directory) & libc::S_IXOTH != 0
     }
 
     /// Returns whether `uid` is an unprivileged one of its own.
@@ -197,8 +211,7 @@ impl Area {
         is_claimed: &dyn Fn(&Path) -> bool,
     ) -> io::Result<bool> {
         // What root keeps there is the state of the operating system, or of a service that runs as root.
-        let skips_root =
-            self.is_packaged && !reader.is_root() && !self.path.starts_with("/var/www");
+        let skips_root = self.is_packaged && !reader.is_root() && !self.path.starts_with(WEB_ROOT);
         let mut pending = VecDeque::from([self.path.clone()]);
         for _ in 0..limit {
             let Some(path) = pending.pop_front() else {
@@ -221,10 +234,17 @@ impl Area {
             if inode.is_dir() {
                 pending.extend(host.children(&path)?);
             } else if inode.is_file() && counts {
-                self.files.push(DataFile::new((path, inode)));
+                self.files.push(DataFile::new(path, &inode, reader));
             }
         }
         Ok(pending.is_empty())
+    }
+
+    /// Returns whether a package keeps its state there. Its scripts also make directories that it does not list.
+    fn is_of_system(&self, lists: &Lists) -> bool {
+        let is_namesake = || lists.files(name_of(&self.path)).next().is_some();
+        !self.path.starts_with(WEB_ROOT)
+            && (self.is_packaged || self.path.starts_with("/var") && is_namesake())
     }
 
     /// Returns the directories above `file` that have nothing `known` in them, innermost first.
@@ -238,13 +258,11 @@ impl Area {
     }
 }
 
-/// What becomes of a file that has one of a service's UIDs.
+/// What becomes of a file.
 enum Verdict<'a> {
     /// This path is plausibly the service's data.
     InDoubt(&'a Path),
-    /// The service's own code may use this path.
-    Unclaimed(&'a Path),
-    /// The same, but a package may have made the file, and then the destination has it too.
+    /// The service's own code may use this path, so the destination must have the same file.
     Compared(&'a Path),
     /// Something else accounts for it.
     Stays,
@@ -255,6 +273,7 @@ struct Judge<'a> {
     host: &'a Host,
     area: &'a Area,
     evidence: &'a Evidence<'a>,
+    reader: &'a Reader,
     known: &'a [&'a Path],
 }
 
@@ -263,45 +282,57 @@ impl<'a> Judge<'a> {
         let evidence = self.evidence;
         let around = self.area.around(&file.path, self.known);
         let is_recent = evidence.is_recent(file.mtime);
-        let is_of_account = !LOGIN_UIDS.contains(&file.uid) && evidence.service.runs_as(file.uid);
-        let claimed = match is_of_account {
-            true => self.claim_of_account(file, &around)?,
-            false => self.claim_by_name(file, &around),
+        let runs_as_owner = evidence.service.runs_as(file.uid);
+        let is_own = runs_as_owner || self.reader.uids.contains(&file.uid);
+        let claimed = match is_own {
+            false => None,
+            true if runs_as_owner && !LOGIN_UIDS.contains(&file.uid) => {
+                self.claim_of_account(file, &around)?
+            }
+            true => self.claim_by_name(file, &around),
         };
         if let Some(path) = claimed {
             return Ok(Verdict::InDoubt(path));
         }
-        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file.
         let innermost = around.first().copied().unwrap_or(&file.path);
+        let outermost = around.last().copied().unwrap_or(&file.path);
         let in_home = self.names_in_home(&file.path);
         let is_of_login = |name: &&str| {
             OF_A_LOGIN.contains(name) || name.starts_with('.') && name.ends_with("_history")
         };
-        if file.is_empty()
+        let mut extensions = name_of(&file.path).split('.').skip(1);
+        let is_loose_archive =
+            around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
+        let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
+            || file.rights & libc::S_IROTH != 0
+                && file.read_at.is_some_and(|time| evidence.is_recent(time));
+        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file of its user. Another
+        // user's counts once it is used, unless a person or a package accounts for that.
+        let is_candidate = match is_own {
+            true => is_used || !is_loose_archive,
+            false => is_used && in_home.is_empty() && !self.area.is_of_system(evidence.lists),
+        };
+        if !is_candidate
+            || file.is_empty()
             || in_home.iter().any(is_of_login)
             || evidence.precedes_visit(file.mtime)
             || !evidence.may_be_its(innermost)
         {
             return Ok(Verdict::Stays);
         }
-        let outermost = around.last().copied().unwrap_or(&file.path);
-        let is_of_package = self.is_of_package(outermost)?;
-        let mut extensions = name_of(&file.path).split('.').skip(1);
-        let is_loose_archive = around.is_empty()
-            && extensions.any(|extension| ARCHIVES.contains(&extension))
-            && !evidence.is_recent(file.mtime.max(file.atime));
         // Each login writes hidden files in a home, and timers write in the directories of packages.
-        let is_routine = is_of_package || in_home.iter().any(|name| name.starts_with('.'));
-        Ok(if is_recent && evidence.has_written() && !is_routine {
-            let is_home = self.is_home(innermost);
-            Verdict::InDoubt(if is_home { &file.path } else { innermost })
-        } else if self.area.is_scratch || is_loose_archive {
-            Verdict::Stays
-        } else if is_of_package && !is_recent && file.path.to_str().is_some() {
-            Verdict::Compared(outermost)
-        } else {
-            Verdict::Unclaimed(outermost)
-        })
+        let is_routine =
+            in_home.iter().any(|name| name.starts_with('.')) || self.is_of_package(outermost)?;
+        Ok(
+            if is_own && is_recent && evidence.has_written() && !is_routine {
+                let is_home = self.is_home(innermost);
+                Verdict::InDoubt(if is_home { &file.path } else { innermost })
+            } else if self.area.is_scratch {
+                Verdict::Stays
+            } else {
+                Verdict::Compared(outermost)
+            },
+        )
     }
 
     /// Returns the components of `file` below the home of root or of a person, if it is in one.
@@ -323,15 +354,13 @@ impl<'a> Judge<'a> {
         accounts.any(|account| account.home == directory)
     }
 
-    /// Returns whether the scripts of a package may have filled `directory`. They also make some that it does not list.
+    /// Returns whether the scripts of a package may have filled `directory`.
     fn is_of_package(&self, directory: &Path) -> io::Result<bool> {
-        let (area, lists) = (self.area, self.evidence.lists);
-        let is_namesake = lists.files(name_of(&area.path)).next().is_some();
+        let area = self.area;
         let owner = self.host.lstat(directory)?.map(|inode| inode.uid());
         let is_of_daemon = owner.is_some_and(|uid| uid != 0 && !LOGIN_UIDS.contains(&uid));
-        Ok(area.is_packaged
-            || area.path.starts_with("/var/www")
-            || area.path.starts_with("/var") && is_namesake
+        Ok(area.is_of_system(self.evidence.lists)
+            || area.path.starts_with(WEB_ROOT)
             || is_of_daemon && !area.is_scratch)
     }
 
@@ -430,11 +459,12 @@ fn system_areas(
             false => BTreeSet::new(),
         },
     };
+    let file = |(path, inode)| DataFile::new(path, &inode, reader);
     let area = |(path, files): (PathBuf, Vec<_>)| Area {
         is_packaged: !lists.owners(&path).is_empty(),
         is_scratch: false,
         path,
-        files: files.into_iter().map(DataFile::new).collect(),
+        files: Vec::from_iter(files.into_iter().map(file)),
         is_complete: Some(true),
     };
     let found = system_files::search(host, lists, &signs, is_claimed)?;
@@ -461,37 +491,39 @@ pub(crate) struct Unclaimed {
     pub(crate) files: Vec<StayingFile>,
 }
 
-/// Judges the files of a service's users outside the `known` paths. Those that are not plausibly its data, and an area that is too
-/// large, are a risk only for code that no package has: a packaged daemon writes where its settings say.
+/// Judges the files outside the `known` paths, at those for which `is_searched` holds. Those that are not plausibly the service's
+/// data, and an area that is too large, matter only for code that no package has: a packaged daemon writes where its settings say.
 pub(crate) fn of_service(
     host: &Host,
     evidence: &Evidence<'_>,
     known: &[&Path],
+    is_searched: &dyn Fn(&Path) -> bool,
 ) -> io::Result<Unclaimed> {
     let (lists, service) = (evidence.lists, evidence.service);
     let (mut claims, mut risks, mut files) = (Vec::<Claim>::new(), Vec::new(), Vec::new());
     let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
-        path.ancestors()
-            .any(|above| claimed.contains(above.as_os_str()))
+        let mut above = path.ancestors();
+        !is_searched(path) || above.any(|above| claimed.contains(above.as_os_str()))
     };
     let passes = if evidence.has_own_code { 2 } else { 1 };
     let mut areas = areas(host, lists, &reader, passes, &is_known)?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
+    let mut room = files::MAX_BYTES;
     for area in &areas {
         let judge = Judge {
             host,
             area,
             evidence,
+            reader: &reader,
             known,
         };
         let (mut unclaimed, mut compared) = (BTreeSet::new(), Vec::new());
         for file in &area.files {
-            let is_candidate = (reader.uids.contains(&file.uid) || service.runs_as(file.uid))
-                && !evidence.holds(&file.path)
-                && !claims.iter().any(|claim| claim.item.covers(&file.path));
-            if !is_candidate {
+            if evidence.holds(&file.path)
+                || claims.iter().any(|claim| claim.item.covers(&file.path))
+            {
                 continue;
             }
             match judge.verdict(file)? {
@@ -502,11 +534,13 @@ pub(crate) fn of_service(
                 }
                 Verdict::Compared(directory)
                     if files.len() + compared.len() < files::MAX_FILES
-                        && file.bytes <= files::MAX_BYTES =>
+                        && file.bytes <= room
+                        && file.path.to_str().is_some() =>
                 {
+                    room -= file.bytes;
                     compared.push((directory, &file.path));
                 }
-                Verdict::Compared(path) | Verdict::Unclaimed(path) => _ = unclaimed.insert(path),
+                Verdict::Compared(path) => _ = unclaimed.insert(path),
                 Verdict::Stays => {}
             }
         }
@@ -517,8 +551,7 @@ pub(crate) fn of_service(
             }
         }
         unclaimed.retain(|path| !is_claimed(path));
-        let risk = |path| Found::at(&DATA_UNCLAIMED, path, "its user's");
-        risks.extend(unclaimed.into_iter().map(risk));
+        risks.extend(unclaimed.into_iter().map(files::risk));
         if evidence.has_own_code
             && area.is_complete == Some(false)
             && host
@@ -537,39 +570,4 @@ pub(crate) fn of_service(
         risks,
         files,
     })
-}
-
-/// Drops what a member of a group has found unclaimed, if another member claims it.
-pub fn reconcile_group(members: &mut [Option<Discovery>]) {
-    let items = members
-        .iter()
-        .flatten()
-        .flat_map(|member| &member.workload.items);
-    let claimed: Vec<DataItem> = items
-        .filter(|item| item.reason != REASON)
-        .cloned()
-        .collect();
-    let is_about = |note: &Found, item: &DataItem| {
-        note.object
-            .starts_with(&format!("{} (", item.path.display()))
-    };
-    for Discovery {
-        workload, found, ..
-    } in members.iter_mut().flatten()
-    {
-        let is_settled = |item: &mut DataItem| {
-            item.reason == REASON && claimed.iter().any(|other| other.covers(&item.path))
-        };
-        for item in workload.items.extract_if(.., is_settled) {
-            found.retain(|note| !is_about(note, &item));
-        }
-        found.retain(|note| {
-            note.obstacle.code != DATA_UNCLAIMED.code
-                || !claimed.iter().any(|item| is_about(note, item))
-        });
-        if let Some(surroundings) = &mut workload.surroundings {
-            let stays = |file: &StayingFile| !claimed.iter().any(|item| item.covers(&file.path));
-            surroundings.files.retain(stays);
-        }
-    }
 }

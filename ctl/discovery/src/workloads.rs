@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Applies the rules to facts that have been gathered.
 
+use crate::changes::Changes;
 use crate::claim::Claim;
 use crate::claim::Sign;
 use crate::discovered::Discovery;
@@ -9,6 +10,8 @@ use crate::doubt::Rival;
 use crate::evidence::Evidence;
 use crate::host::Host;
 use crate::items::Facts;
+use crate::late_writes::LateWrites;
+use crate::late_writes::Search;
 use crate::layout::classify;
 use crate::layout::Class;
 use crate::processes::Processes;
@@ -95,10 +98,33 @@ pub(crate) fn service(
             references.has_own_code,
         )?;
         evidence.visits_since = overrides.visits_since;
-        let unclaimed = unclaimed::of_service(host, &evidence, &known)?;
+        let changes = overrides.watches.then(|| Changes::watch(host));
+        let changes = changes.transpose()?;
+        let unclaimed = unclaimed::of_service(host, &evidence, &known, &|_| true)?;
+        let mut decided = Vec::from_iter(known.into_iter().map(PathBuf::from));
         if !unclaimed.claims.is_empty() {
             discovery = facts.settle([claims, unclaimed.claims].concat(), overrides)?;
         }
+        decided.extend(
+            discovery
+                .workload
+                .items
+                .iter()
+                .map(|item| item.path.clone()),
+        );
+        discovery.late_writes = changes.map(|changes| {
+            let search = Search {
+                changes,
+                lists: catalog.lists,
+                unit: unit.into(),
+                properties: service.properties,
+                staying: processes.staying.clone(),
+                has_own_code: references.has_own_code,
+                visits_since: overrides.visits_since,
+                compared: unclaimed.files.clone(),
+            };
+            LateWrites::new(search, decided)
+        });
         discovery.found.extend(unclaimed.risks);
         discovery.references = references;
         discovery.references.files = unclaimed.files;

@@ -17,6 +17,85 @@ pub fn fanotify_group(flags: u32) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(group) })
 }
 
+/// An event of a fanotify group that reports file handles.
+#[derive(Clone, Copy, Debug)]
+pub struct Event<'a> {
+    /// Its `FAN_*` bits.
+    pub mask: u64,
+    /// The process that has caused it.
+    pub pid: u32,
+    records: &'a [u8],
+}
+
+/// A `struct fanotify_event_info_fid`.
+#[derive(Clone, Copy, Debug)]
+pub struct EventFile<'a> {
+    /// A `FAN_EVENT_INFO_TYPE_*`.
+    pub kind: u8,
+    /// The `f_fsid` of its file system.
+    pub file_system: u64,
+    /// A `struct file_handle`.
+    pub handle: &'a [u8],
+    /// If that is a directory's: the entry, or `.`.
+    pub name: &'a [u8],
+}
+
+impl<'a> Event<'a> {
+    /// `FAN_EVENT_METADATA_LEN`
+    const HEADER: usize = 24;
+
+    fn split_off(bytes: &mut &'a [u8]) -> Option<Self> {
+        let event = bytes.split_off(..u32::from_ne_bytes(field(bytes, 0)?) as usize)?;
+        Some(Self {
+            mask: u64::from_ne_bytes(field(event, 8)?),
+            pid: u32::from_ne_bytes(field(event, 20)?),
+            records: event.get(Self::HEADER..)?,
+        })
+    }
+
+    /// Returns the files that it concerns.
+    pub fn files(self) -> impl Iterator<Item = EventFile<'a>> {
+        let mut records = self.records;
+        std::iter::from_fn(move || {
+            let record = records.split_off(..u16::from_ne_bytes(field(records, 2)?).into())?;
+            let length = 8 + u32::from_ne_bytes(field(record, 12)?) as usize;
+            let (handle, rest) = record.get(12..)?.split_at_checked(length)?;
+            Some(EventFile {
+                kind: record[0],
+                file_system: u64::from_ne_bytes(field(record, 4)?),
+                handle,
+                name: rest.split(|&byte| byte == 0).next()?,
+            })
+        })
+    }
+}
+
+fn field<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+    bytes.get(offset..)?.first_chunk().copied()
+}
+
+/// Visits at least the events that the non-blocking `group` has queued now, and ends even if more keep arriving. Returns whether
+/// none was lost.
+pub fn drain_events(group: BorrowedFd<'_>, mut visit: impl FnMut(Event<'_>)) -> io::Result<bool> {
+    let mut remaining = rustix::io::ioctl_fionread(group)? as usize / Event::HEADER;
+    let (mut buffer, mut is_complete) = ([0; 16384], true);
+    while remaining > 0 {
+        let mut events = match rustix::io::read(group, &mut buffer[..]) {
+            Err(rustix::io::Errno::AGAIN) => break,
+            length => &buffer[..length?],
+        };
+        while !events.is_empty() {
+            let event = Event::split_off(&mut events).ok_or(io::ErrorKind::InvalidData)?;
+            match event.mask & libc::FAN_Q_OVERFLOW {
+                0 => visit(event),
+                _ => is_complete = false,
+            }
+            remaining = remaining.saturating_sub(1);
+        }
+    }
+    Ok(is_complete)
+}
+
 /// Returns the `struct file_handle` by which fanotify identifies `file`.
 pub fn fanotify_handle(file: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     const HEADER: usize = 8;

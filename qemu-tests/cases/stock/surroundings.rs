@@ -38,6 +38,10 @@ pub(super) fn cases() -> Vec<Case> {
             "computed_path",
         ),
         case(
+            "late_write_is_not_left_behind: a file that is written between the survey and the freeze",
+            "late_write",
+        ),
+        case(
             "mail_is_not_lost: sendmail works on the host that Postfix has left",
             "mail_server",
         )

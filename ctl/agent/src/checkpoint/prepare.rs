@@ -256,6 +256,7 @@ pub(super) fn prepare(
             records,
             memory_bytes: memory_bytes.saturating_sub(later_bytes),
             later_bytes,
+            risks: Vec::new(),
         },
         allowance,
         rewinds,

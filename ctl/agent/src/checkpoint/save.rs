@@ -22,6 +22,7 @@ use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::common::reports;
+use crate::machine::Captured;
 use crate::machine::Rounds;
 use crate::machine::Route;
 use crate::machine::Source;
@@ -389,8 +390,9 @@ impl Save<'_> {
             cancel: self.cancel,
             leaves_behind: None,
             group: self.group.map_or(&alone, Membership::group),
-            judge: &|records| {
+            judge: &|Captured { records, risks, .. }| {
                 let mut obstacles = agent.machine.admit(records)?;
+                obstacles.extend_from_slice(risks);
                 if attempts.replace(attempts.get() + 1) < LISTING_ATTEMPTS {
                     // Records that form no tree have a refusal.
                     let found = own_tree(records).map(|tree| listing::refusals(&tree, true));

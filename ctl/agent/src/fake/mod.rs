@@ -314,10 +314,7 @@ impl Machine for FakeMachine {
             obstacles: self.obstacles(Side::Source),
             records,
             memory_bytes: MEMORY,
-            copies: None,
-            is_odd: false,
-            user: String::new(),
-            ports: Vec::new(),
+            ..Survey::default()
         })
     }
 

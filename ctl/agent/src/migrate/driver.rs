@@ -22,8 +22,8 @@ pub(crate) struct Freeze<'a> {
     pub(crate) cancel: &'a Cancel,
     /// See [`Source::capture`].
     pub(crate) leaves_behind: Option<u64>,
-    /// Refuses the records of the frozen processes, whose state may have changed since the survey.
-    pub(crate) judge: &'a dyn Fn(&[u8]) -> Result<(), Failure>,
+    /// Refuses the frozen processes, whose state may have changed since the survey.
+    pub(crate) judge: &'a dyn Fn(&Captured) -> Result<(), Failure>,
     /// The migrations whose processes are frozen, captured and thawed together with these.
     pub(crate) group: &'a Group,
 }
@@ -56,7 +56,7 @@ impl Freeze<'_> {
             self.agree(true)?;
             let captured = phases.run(Phase::Capture, |_| {
                 let captured = source.capture(self.leaves_behind)?;
-                (self.judge)(&captured.records).map(|()| captured)
+                (self.judge)(&captured).map(|()| captured)
             });
             let has_failed = captured.is_err();
             match captured {

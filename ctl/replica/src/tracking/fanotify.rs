@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the inodes and directory entries of trees that have changed.
 
-use super::integer;
 use super::polled::Polled;
 use crate::digest::Digest;
 use crate::digest::HashKey;
 use crate::inode::Inode;
 use pmig_sys::file_changes;
+use pmig_sys::file_changes::Event;
+use pmig_sys::file_changes::EventFile;
 use pmig_sys::procfs::tasks;
 use rustix::fs::FileType;
-use rustix::io::Errno;
 use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -27,8 +27,6 @@ const DATA_EVENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
 const INODE_EVENTS: u64 = DATA_EVENTS | libc::FAN_ATTRIB | READ_EVENTS | libc::FAN_MOVE_SELF;
 const ENTRY_EVENTS: u64 = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE;
 const ALL_EVENTS: u64 = INODE_EVENTS | ENTRY_EVENTS | libc::FAN_ONDIR;
-/// `FAN_EVENT_METADATA_LEN`
-const EVENT_HEADER: usize = 24;
 /// A directory with more changed names is listed again, which bounds the memory for short-lived names.
 const MAX_NAMES: usize = 4096;
 const MAX_WRITERS: usize = 3;
@@ -152,26 +150,6 @@ impl Group {
             mask as u32,
         )
     }
-
-    /// Visits at least the events that are queued now, and ends even if more keep arriving.
-    fn drain(&self, mut visit: impl FnMut(&[u8]) -> Option<()>) -> io::Result<()> {
-        let mut remaining = rustix::io::ioctl_fionread(&self.file)? as usize / EVENT_HEADER;
-        let mut buffer = [0; 16384];
-        while remaining > 0 {
-            let mut events = match rustix::io::read(&self.file, &mut buffer[..]) {
-                Err(Errno::AGAIN) => break,
-                length => &buffer[..length?],
-            };
-            while let Some(length) = integer(events, 0, 4) {
-                events
-                    .split_off(..length as usize)
-                    .and_then(&mut visit)
-                    .ok_or_else(|| io::Error::other("events were lost"))?;
-                remaining = remaining.saturating_sub(1);
-            }
-        }
-        Ok(())
-    }
 }
 
 /// The file handles of the inodes that have had any event.
@@ -280,23 +258,24 @@ impl Watcher {
     }
 
     pub(crate) fn poll(&mut self) {
-        let own_pid = u64::from(std::process::id());
+        let own_pid = std::process::id();
         for (&device, group) in &self.groups {
-            let result = group.drain(|event| {
-                let mask = integer(event, 8, 8).filter(|mask| mask & libc::FAN_Q_OVERFLOW == 0)?;
-                let pid = integer(event, 20, 4)?;
-                let is_write = mask & (libc::FAN_MODIFY | ENTRY_EVENTS) != 0;
+            let result = file_changes::drain_events(group.file.as_fd(), |event| {
+                let is_write = event.mask & (libc::FAN_MODIFY | ENTRY_EVENTS) != 0;
                 let writer =
-                    (is_write && self.writers == Writers::OtherProcesses).then_some(pid as u32);
-                match (pid == own_pid, self.writers) {
-                    (false, _) => record(event, (mask, writer), device, &mut self.trees),
-                    (true, Writers::All) => {
-                        record(event, (mask & !READ_EVENTS, None), device, &mut self.trees)
-                    }
-                    (true, _) => Some(()),
-                }
+                    (is_write && self.writers == Writers::OtherProcesses).then_some(event.pid);
+                let mask = match (event.pid == own_pid, self.writers) {
+                    (false, _) => event.mask,
+                    (true, Writers::All) => event.mask & !READ_EVENTS,
+                    (true, _) => return,
+                };
+                record(event, (mask, writer), device, &mut self.trees);
             });
-            if let Err(error) = result {
+            let lost = match result {
+                Ok(is_complete) => (!is_complete).then(|| "events were lost".to_owned()),
+                Err(error) => Some(error.to_string()),
+            };
+            if let Some(error) = lost {
                 for tree in &mut self.trees {
                     tree.lost = Some(format!("fanotify: {error}"));
                 }
@@ -305,33 +284,30 @@ impl Watcher {
     }
 }
 
-/// Takes a `struct fanotify_event_metadata` with its `struct fanotify_event_info_fid`s. Returns `None` if it is malformed.
+/// Notes the bits `mask` of an `event` in the trees that have its inodes.
 fn record(
-    event: &[u8],
+    event: Event<'_>,
     (mask, writer): (u64, Option<u32>),
     device: u64,
     trees: &mut [WatchedTree],
-) -> Option<()> {
+) {
     if mask & !libc::FAN_ONDIR == 0 {
-        return Some(());
+        return;
     }
     let scope = if mask & DATA_EVENTS == 0 {
         Scope::Attributes
     } else {
         Scope::Everything
     };
-    let mut records = event.get(EVENT_HEADER..)?;
     // Unlike other attributes, a changed link count is reported without a parent.
-    let is_relinked =
-        mask & libc::FAN_ATTRIB != 0 && records.first() == Some(&libc::FAN_EVENT_INFO_TYPE_FID);
+    let first = event.files().next().map(|file| file.kind);
+    let is_relinked = mask & libc::FAN_ATTRIB != 0 && first == Some(libc::FAN_EVENT_INFO_TYPE_FID);
     let is_altered = is_relinked || mask & (libc::FAN_MODIFY | libc::FAN_MOVE_SELF) != 0;
-    while let Some(length) = integer(records, 2, 2) {
-        let record = records.split_off(..length as usize)?;
-        let (handle, rest) = record
-            .get(12..)?
-            .split_at_checked(8 + integer(record, 12, 4)? as usize)?;
-        let name = rest.split(|&byte| byte == 0).next()?;
-        let is_parent = record[0] == libc::FAN_EVENT_INFO_TYPE_DFID_NAME && name != b".";
+    for EventFile {
+        kind, handle, name, ..
+    } in event.files()
+    {
+        let is_parent = kind == libc::FAN_EVENT_INFO_TYPE_DFID_NAME && name != b".";
         if is_parent && mask & ENTRY_EVENTS == 0 {
             continue;
         }
@@ -365,5 +341,4 @@ fn record(
             }
         }
     }
-    Some(())
 }

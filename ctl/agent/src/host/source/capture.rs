@@ -149,7 +149,17 @@ impl HostSource {
             records,
             memory_bytes,
             later_bytes,
+            risks: self.find_late_writes(&self.frozen.pids)?,
         })
+    }
+
+    /// Returns the risks for what has changed outside the data of the service with the processes `pids` since its survey.
+    pub(super) fn find_late_writes(&self, pids: &[u32]) -> Result<Vec<ObstacleReport>, Failure> {
+        let found = self.late_writes.as_ref().map(|late| late.find(pids));
+        let found = found
+            .transpose()
+            .map_err(pmig_proto::system_error("the changed files"))?;
+        Ok(reports(&found.unwrap_or_default()))
     }
 
     /// Stops their traffic, and has the module capture them.

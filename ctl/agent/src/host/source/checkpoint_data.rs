@@ -107,6 +107,7 @@ impl HostMachine {
             }
         }
         let mut survey = self.survey_until_stable(&plan, false)?;
+        survey.late_writes.clone_from(&discovery.late_writes);
         survey.obstacles.extend(
             discovery
                 .found

@@ -42,6 +42,7 @@ use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
+use pmig_discovery::LateWrites;
 use pmig_files::blocks::BlockRequest;
 use pmig_files::deltas;
 use pmig_files::deltas::Delta;
@@ -50,6 +51,7 @@ use pmig_files::stream;
 use pmig_files::undo_log::UndoLog;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
+use pmig_image::process::Image;
 use pmig_image::ranges;
 use pmig_image::siblings;
 use pmig_image::tree::Tree;
@@ -96,6 +98,8 @@ pub(crate) struct HostSource {
     pub(crate) plan: Plan,
     /// The surveyed processes.
     survey: Tree,
+    /// See [`Survey::late_writes`].
+    late_writes: Option<LateWrites>,
     /// The captured processes, if files are copied.
     tree: Tree,
     files: SourceFiles,
@@ -235,6 +239,10 @@ impl Source for HostSource {
     }
 
     fn wait_until_idle(&mut self) -> Result<(), Failure> {
+        // That leaves little for the pause. What it finds is found again there, unless it has gone.
+        self.find_late_writes(&Vec::from_iter(
+            self.survey.processes.iter().map(Image::host_pid),
+        ))?;
         let census = Census::take(&self.survey);
         self.census = Some(census.map_err(pmig_proto::system_error("the namespaces"))?);
         self.departure.idle_at = self

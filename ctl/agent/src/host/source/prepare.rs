@@ -79,6 +79,7 @@ impl HostSource {
             census: None,
             plan: plan.clone(),
             survey: known,
+            late_writes: survey.late_writes.clone(),
             tree: Tree::default(),
             files: SourceFiles {
                 copies: survey.copies,

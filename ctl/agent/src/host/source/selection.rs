@@ -313,6 +313,7 @@ impl HostMachine {
             is_odd,
             user: String::new(),
             ports,
+            late_writes: discovery.and_then(|discovery| discovery.late_writes.clone()),
         })
     }
 }

@@ -108,6 +108,7 @@ impl HostMachine {
         let failed = system_error("finding its data");
         let overrides = |name: &str| {
             let mut overrides = overrides_of(&self.config.read()?, plan, name);
+            overrides.watches = plan.takes_data() && geteuid().is_root();
             if let Some(state) = self.state_directory().filter(|_| geteuid().is_root()) {
                 let arrived = Workloads::new(state).resident(name).map_err(&failed)?;
                 if let Some(drained) = arrived.filter(|arrived| arrived.returns_to.is_some()) {

@@ -173,12 +173,10 @@ fn take_offer(link: &Link, frame: &Frame, policy: &PeerPolicy) -> Result<(Offer,
     let survey = Survey {
         pid: offer.pid,
         records,
-        obstacles: Vec::new(),
         memory_bytes: offer.memory_bytes,
-        copies: None,
-        is_odd: false,
         user: offer.user.clone(),
         ports: offer.ports.clone(),
+        ..Survey::default()
     };
     Ok((offer, survey))
 }

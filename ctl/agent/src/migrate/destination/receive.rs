@@ -233,7 +233,7 @@ impl DestinationRun<'_> {
             Ok(Captured {
                 records,
                 memory_bytes: capture.memory_bytes,
-                later_bytes: 0,
+                ..Captured::default()
             })
         })
     }

@@ -2,6 +2,7 @@
 //! The freeze of a migration: its checks, and the limit of the downtime.
 
 use crate::clock::realtime_ns;
+use crate::machine::Captured;
 use crate::machine::Source;
 use crate::migrate::driver::Freeze;
 use crate::migrate::driver::Held;
@@ -104,8 +105,9 @@ impl SourceRun<'_> {
         facts: &[u8],
     ) -> Result<Held<Option<Limit>>, Failure> {
         let (machine, user) = (&self.agent.machine, plan.user.as_ref());
-        let judge = |records: &[u8]| {
+        let judge = |Captured { records, risks, .. }: &Captured| {
             let mut obstacles = machine.admit(records)?;
+            obstacles.extend_from_slice(risks);
             obstacles.extend(machine.fit(facts, records)?);
             if let Some(user) = user {
                 obstacles.extend(pmig_state::authz::selection::judge(user, records)?);
