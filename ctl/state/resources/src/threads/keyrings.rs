@@ -87,9 +87,11 @@ fn keys_of(tree: &Tree, pid: u32) -> io::Result<Vec<String>> {
         }
         None => Holder::Process(invocation.as_deref()),
     };
+    let init = tree.first().filter(|_| matches!(holder, Holder::System(_)));
+    let manager = init.map_or(0, |init| init.file_user().0);
     let mut names = Vec::new();
     for uid in uids {
-        names.extend(session_keys(uid, holder)?);
+        names.extend(session_keys([uid, manager], holder)?);
     }
     Ok(names)
 }
@@ -156,27 +158,42 @@ fn unless_dead<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Returns the live keys in `ring`, each with its name, or its number if only its possessor may see that.
-fn keys_in(ring: i32) -> io::Result<Vec<(i32, String)>> {
-    let mut keys = Vec::new();
-    for key in unless_dead(keyring::links(ring))?.unwrap_or_default() {
-        let name = unless_dead(keyring::name(key)).unwrap_or_else(|_| Some(key.to_string()));
-        keys.extend(name.map(|name| (key, name)));
-    }
-    Ok(keys)
-}
-
-/// Returns the names of the keys in those session keyrings of `uid` that `holder` may have, and in his user keyring if they link that.
-fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
+/// Runs `call` with the rights of `uid` alone. No capability overrides those of a key.
+fn as_user<T>(uid: u32, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let _user = credentials::assume(Some(&FileCredentials {
         uid,
         privileges: Privileges::None,
         ..FileCredentials::default()
     }))?;
-    let (table, owner) = (
-        procfs::read_to_string("/proc/keys").unless_gone()?,
-        uid.to_string(),
-    );
+    call()
+}
+
+/// Runs `call` as the owner of a keyring, or else as the service manager, which owns the invocation ID in that of any user.
+fn as_either<T>(
+    [owner, manager]: [u32; 2],
+    call: impl Fn() -> io::Result<T>,
+) -> io::Result<Option<T>> {
+    let attempt = |uid| as_user(uid, || unless_dead(call()));
+    attempt(owner).or_else(|_| attempt(manager))
+}
+
+/// Returns the live keys in `ring`, each with its name, or its number if only its possessor may see that.
+fn keys_in(users: [u32; 2], ring: i32) -> io::Result<Vec<(i32, String)>> {
+    let mut keys = Vec::new();
+    for key in as_either(users, || keyring::links(ring))?.unwrap_or_default() {
+        let name = as_either(users, || keyring::name(key));
+        let name = name.unwrap_or_else(|_| Some(key.to_string()));
+        keys.extend(name.map(|name| (key, name)));
+    }
+    Ok(keys)
+}
+
+/// Returns the names of the keys in those session keyrings of the first of `users` that `holder` may have, and in his user keyring if
+/// they link that. The second is the service manager's.
+fn session_keys(users: [u32; 2], holder: Holder<'_>) -> io::Result<Vec<String>> {
+    let [uid, _] = users;
+    let table = as_user(uid, || procfs::read_to_string("/proc/keys").unless_gone())?;
+    let owner = uid.to_string();
     let mut names = BTreeSet::new();
     for line in table.iter().flat_map(|table| table.lines()) {
         let fields = Vec::from_iter(line.split_ascii_whitespace());
@@ -192,10 +209,10 @@ fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
             continue;
         }
         let ring = i32::from_str_radix(serial, 16).map_err(io::Error::other)?;
-        let mut keys = keys_in(ring)?;
+        let mut keys = keys_in(users, ring)?;
         let marker = keys.iter().find(|(_, name)| name == INVOCATION_ID);
         let id = marker
-            .map(|(key, _)| unless_dead(keyring::read(*key)))
+            .map(|(key, _)| as_either(users, || keyring::read(*key)))
             .transpose()?;
         let id =
             id.map(|id| String::from_iter(id.iter().flatten().map(|byte| format!("{byte:02x}"))));
@@ -208,7 +225,7 @@ fn session_keys(uid: u32, holder: Holder<'_>) -> io::Result<Vec<String>> {
             continue;
         }
         if let Some((user_ring, _)) = keys.iter().find(|(_, name)| *name == format!("_uid.{uid}")) {
-            keys.extend(keys_in(*user_ring)?);
+            keys.extend(keys_in(users, *user_ring)?);
         }
         names.extend(keys.into_iter().map(|(_, name)| name));
     }
@@ -254,7 +271,6 @@ mod tests {
     use pmig_wire::file::FileKind;
     use std::io::BufRead;
     use std::io::BufReader;
-    use std::os::unix::process::CommandExt;
     use std::process::Command;
     use std::process::Stdio;
 
@@ -299,10 +315,13 @@ mod tests {
     #[ignore = "needs root"]
     fn only_keys_that_a_program_has_added_to_its_session_count() -> io::Result<()> {
         // It joins a new session keyring of the name $RING, links the user keyring, and adds a key for each argument.
+        // As with systemd, the real UID owns the keyrings, and root the invocation ID.
         const SESSION: &str = "import ctypes, os, sys
 call, long = ctypes.CDLL(None).syscall, ctypes.c_long
+os.setresuid(int(os.environ['OWNER']), 0, 0)
 assert call(250, 1, os.environb[b'RING'] or None) > 0 and call(250, 8, long(-4), long(-3)) == 0
 for name in sys.argv[1:]:
+    os.seteuid(0 if name == 'invocation_id' else os.getuid())
     assert call(250, 5, call(248, b'user', name.encode(), b'\\xab', long(1), long(-3)), 0x3f030000) == 0
 print(flush=True)
 sys.stdin.read()";
@@ -313,8 +332,7 @@ sys.stdin.read()";
                 .args(["-c", SESSION])
                 .args(keys)
                 .env("RING", ring)
-                .uid(uid)
-                .gid(uid);
+                .env("OWNER", uid.to_string());
             let mut job = command
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
@@ -325,20 +343,29 @@ sys.stdin.read()";
         };
         let mut jobs = vec![start("", &[])?, start("", &[INVOCATION_ID, "of-service"])?];
         let (job, id) = (Holder::Process(None), "c".repeat(64));
-        assert_eq!(session_keys(uid, job)?, [""; 0]);
+        assert_eq!(session_keys([uid, 0], job)?, [""; 0]);
         assert_eq!(
-            session_keys(uid, Holder::Process(Some("ab")))?,
+            session_keys([uid, 0], Holder::Process(Some("ab")))?,
             ["of-service"]
         );
-        assert_eq!(session_keys(uid, Holder::Process(Some("cd")))?, [""; 0]);
-        assert_eq!(session_keys(uid, Holder::System(&[]))?, ["of-service"]);
-        assert_eq!(session_keys(uid, Holder::System(&["ab".into()]))?, [""; 0]);
+        assert_eq!(
+            session_keys([uid, 0], Holder::Process(Some("cd")))?,
+            [""; 0]
+        );
+        assert_eq!(session_keys([uid, 0], Holder::System(&[]))?, ["of-service"]);
+        assert_eq!(
+            session_keys([uid, 0], Holder::System(&["ab".into()]))?,
+            [""; 0]
+        );
         jobs.push(start("", &["of-login"])?);
         jobs.push(start(&id, &["of-container"])?);
-        assert_eq!(session_keys(uid, job)?, ["of-login"]);
+        assert_eq!(session_keys([uid, 0], job)?, ["of-login"]);
         jobs.push(start("a name", &["of-named"])?);
-        assert_eq!(session_keys(uid, job)?, ["of-login", "of-named"]);
-        assert_eq!(session_keys(uid, Holder::Container(&id))?, ["of-container"]);
+        assert_eq!(session_keys([uid, 0], job)?, ["of-login", "of-named"]);
+        assert_eq!(
+            session_keys([uid, 0], Holder::Container(&id))?,
+            ["of-container"]
+        );
         jobs.iter_mut().try_for_each(|job| job.wait().map(drop))
     }
 }
