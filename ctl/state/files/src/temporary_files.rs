@@ -10,6 +10,7 @@ use nix::time::clock_gettime;
 use nix::time::ClockId;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_sys::gone::UnlessGone;
@@ -101,6 +102,29 @@ pub fn left_in_shm(tree: &Tree) -> Vec<Found> {
     };
     let left = left.unwrap_or_else(|_| vec![SHM.into()]);
     left.iter().take(MAX_NOTES).map(note).collect()
+}
+
+/// Names the files in /dev/shm that a job writes as it leaves its home node. Each host has its own /dev/shm, so its user would not
+/// find the output. What is mapped is shared memory, and moves with the job.
+pub fn written_in_shm(tree: &Tree) -> Vec<Found> {
+    let image = tree.homefs.image.as_ref();
+    if !image.is_some_and(|image| image.view.is_some() && image.home.is_none()) {
+        return Vec::new();
+    }
+    let vmas = tree.processes.iter().flat_map(|image| &image.vmas);
+    let mapped = HashSet::<u32>::from_iter(vmas.map(|vma| vma.file.get()));
+    let mut written = BTreeSet::new();
+    let in_shm = || {
+        let all = tree.files.iter().filter(|file| file.can_be_offered());
+        all.filter(|file| path_of(&file.path).starts_with(SHM) && !tree.is_private(&file.path))
+    };
+    for file in in_shm().filter(|file| file.is_writable()) {
+        if !in_shm().any(|other| other.object() == file.object() && mapped.contains(&other.id())) {
+            written.insert(path_of(&file.path));
+        }
+    }
+    let risk = |path| Found::at(&source::FILE_NOT_SERVED, path, "");
+    written.into_iter().map(risk).collect()
 }
 
 /// Returns the entries of `uid` in `directory` that were modified `since` then, and are no files of `tree`.
