@@ -60,7 +60,8 @@ def load():
     first = poll(lambda: moved(0, "load: "), "a move")[0]
     # The next job must have used twice that migration's time, and has had a fifth of a CPU.
     poll(lambda: len(moved(0, "load: ")) == 2, "a second move", extra_seconds=10 * first["total_us"] / 1e6)
-    poll(lambda: any("[file-not-served]" in one["reason"] for one in decisions(0)), "a refusal")
+    code = "file-not-served"
+    poll(lambda: any(f"[{code}]" in one["reason"] for one in decisions(0)), "a refusal")
     assert {one["pid"] for one in moved(0, "load: ")} == {job.pid for job in jobs[2:]}, decisions(0)
     assert {one["pid"] for one in decisions(0) if one["failure"] == "not-movable"} == {jobs[0].pid}, decisions(0)
     os.kill(roots, signal.SIGKILL)

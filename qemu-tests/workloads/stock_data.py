@@ -445,7 +445,10 @@ def saved() -> None:
         code, text = ask("run", 0, f"pmigctl checkpoint {unit}.service {checkpoint}")
         assert code != 0 and "data-diverges" in text, (code, text)
         run(0, f"pmigctl checkpoint --accept data-diverges {unit}.service {checkpoint} && rm {checkpoint}")
-        run(0, f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint} && touch {data}/other")
+        # Root's own code may use any of root's files, and a checkpoint has no destination with which to compare them.
+        code, text = ask("run", 0, f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint}")
+        assert code != 0 and "data-unclaimed" in text and "/var/www" in text, (code, text)
+        run(0, f"pmigctl checkpoint --stop --with-data --accept data-unclaimed {unit}.service {checkpoint} && touch {data}/other")
         code, text = ask("run", 0, f"pmigctl restore --detach {checkpoint}")
         assert code != 0 and "data-mixed" in text, (code, text)
         run(0, f"rm -r {data} && pmigctl restore --detach {checkpoint}")

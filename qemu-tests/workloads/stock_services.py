@@ -167,6 +167,8 @@ def accounts():
         runs_only_on(1 - source, unit, pid)
         assert run(1 - source, f"ps -o ruser=,suser=,rgroup=,sgroup= {pid}").split() == ["memcache"] * 4
     run(0, f"systemctl stop {unit}")
+    # Own code on that host could be a client of the port that it still forwards.
+    free_ports(1, f"{unit}.service")
 
     # Root's process has stored the number for its next child.
     Path("/etc/systemd/system/master.service").write_text("[Service]\nExecStart=runuser -u memcache sleep infinity\n")

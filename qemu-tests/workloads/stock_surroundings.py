@@ -243,6 +243,8 @@ def mail_server() -> None:
 def published_port(engine: str) -> None:
     name, request = f"container:{engine}/box", "curl -sSf --max-time 10 node1:8080/passwd | grep -q ^root:"
     rules = "{ nft list ruleset; iptables-save; } 2>/dev/null | grep 'pmig forwards'"
+    # An earlier case may have started Docker, whose policy would drop what podman forwards.
+    run(0, "iptables -P FORWARD ACCEPT")
     server = "--volume /usr/bin/busybox:/busybox:ro tools /busybox httpd -f -h /etc"
     with image(engine, hosts=(0, 1)), changed(0, DEFAULT_DROP[engine], NO_FIREWALL[engine]):
         run(0, f"{engine} run --detach --name box --publish 8080:80 {server}")
