@@ -28,8 +28,6 @@ pub(crate) struct Changes {
     group: OwnedFd,
     /// The mount points of each `f_fsid`.
     marked: BTreeMap<u64, Vec<PathBuf>>,
-    /// The mounts that cannot be marked, such as btrfs subvolumes. All of them always counts as changed.
-    unmarked: BTreeSet<PathBuf>,
 }
 
 impl Changes {
@@ -37,17 +35,10 @@ impl Changes {
         let mut changes = Self {
             group: file_changes::fanotify_group(libc::FAN_NONBLOCK | libc::FAN_REPORT_DFID_NAME)?,
             marked: BTreeMap::new(),
-            unmarked: BTreeSet::new(),
         };
-        for mount in host.mounts.0.iter().filter(|mount| mount.is_writable()) {
-            let point = mount.point();
-            // That also passes over the file systems of the network and of the kernel.
-            if !may_hold_data(point) || host.resolve(point)?.is_none() {
-                continue;
-            }
-            match changes.mark(&host.reach(point)) {
-                Ok(id) => changes.marked.entry(id).or_default().push(point.into()),
-                Err(_) => _ = changes.unmarked.insert(point.into()),
+        for point in mount_points(host)? {
+            if let Ok(id) = changes.mark(&host.reach(point)) {
+                changes.marked.entry(id).or_default().push(point.into());
             }
         }
         Ok(changes)
@@ -73,16 +64,33 @@ impl Changes {
         if !is_complete {
             return Ok(BTreeSet::from(["/".into()]));
         }
-        let mut paths = self.unmarked.clone();
+        // A new mount has no mark, and a btrfs subvolume cannot have one.
+        let mut paths = BTreeSet::from_iter(mount_points(host)?.into_iter().map(PathBuf::from));
+        paths.retain(|point| !self.marked.values().flatten().any(|marked| marked == point));
         for ((id, handle), names) in names {
             for point in self.marked.get(&id).into_iter().flatten() {
-                if let Some(directory) = locate(host, point, &handle)? {
-                    paths.extend(names.iter().map(|name| directory.join(name)));
+                match locate(host, point, &handle) {
+                    Ok(Some(parent)) => paths.extend(names.iter().map(|name| parent.join(name))),
+                    Ok(None) => {}
+                    // The mount may be gone, or the path too long. The search of all of it tells.
+                    Err(_) => _ = paths.insert(point.clone()),
                 }
             }
         }
         Ok(paths)
     }
+}
+
+/// Returns those of the local file systems on which a service may write data.
+fn mount_points(host: &Host) -> io::Result<Vec<&Path>> {
+    let mut points = Vec::new();
+    for mount in host.mounts.0.iter().filter(|mount| mount.is_writable()) {
+        // That also passes over the file systems of the network and of the kernel.
+        if may_hold_data(mount.point()) && host.resolve(mount.point())?.is_some() {
+            points.push(mount.point());
+        }
+    }
+    Ok(points)
 }
 
 /// Returns the path of the directory with the `struct file_handle`, unless it is deleted or not within the mount at `point`.

@@ -9,9 +9,11 @@ use crate::service::Service;
 use memchr::memmem;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::maps;
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::File;
 use std::io;
+use std::io::Read;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -24,8 +26,8 @@ pub(crate) struct Evidence<'a> {
     /// See [`crate::Overrides::visits_since`].
     pub(crate) visits_since: Option<i64>,
     staying: &'a [Process],
-    /// The contents of its programs that no package has.
-    programs: Vec<Vec<u8>>,
+    /// Its programs that no package has, and their contents once those are needed.
+    programs: Vec<(File, OnceCell<io::Result<Vec<u8>>>)>,
     /// The files that it has open for writing or mapped, which move with its processes.
     held: BTreeSet<PathBuf>,
 }
@@ -41,7 +43,8 @@ impl<'a> Evidence<'a> {
         let (mut programs, mut held) = (Vec::new(), BTreeSet::new());
         for program in service.programs() {
             if lists.owners(program).is_empty() && host.remote_mount(program)?.is_none() {
-                programs.extend(fs::read(host.reach(program)).unless_unreadable()?);
+                let file = File::open(host.reach(program)).unless_unreadable()?;
+                programs.extend(file.map(|file| (file, OnceCell::new())));
             }
         }
         for process in &service.processes {
@@ -112,11 +115,18 @@ impl<'a> Evidence<'a> {
         self.has_own_code && !self.staying.iter().any(is_anothers)
     }
 
-    /// Returns whether its programs contain `path`.
+    /// Returns whether its programs contain `path`. One that cannot be read may.
     pub(crate) fn is_compiled_in(&self, path: &Path) -> bool {
         let path = path.as_os_str().as_encoded_bytes();
-        self.programs
-            .iter()
-            .any(|code| memmem::find(code, path).is_some())
+        self.programs.iter().any(|(file, code)| {
+            let read = || {
+                let mut code = Vec::new();
+                Read::by_ref(&mut &*file)
+                    .read_to_end(&mut code)
+                    .map(|_| code)
+            };
+            let code = code.get_or_init(read).as_ref().ok();
+            code.is_none_or(|code| memmem::find(code, path).is_some())
+        })
     }
 }

@@ -11,6 +11,7 @@ use crate::processes::Process;
 use crate::processes::Processes;
 use crate::service::Service;
 use crate::unclaimed;
+use pmig_core::obstacle::destination::DATA_IN_DOUBT;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::surroundings::StayingFile;
@@ -63,7 +64,7 @@ impl LateWrites {
         }
     }
 
-    /// Returns a risk for each path that the survey would refuse now. The service's processes are `pids`.
+    /// Returns an obstacle for each path that the survey would refuse now. The service's processes are `pids`.
     ///
     /// The time grows with the changes since the last call, so one before the freeze shortens the one within it.
     pub fn find(&self, pids: &[u32]) -> io::Result<Vec<Found>> {
@@ -104,15 +105,22 @@ impl LateWrites {
         };
         let files = now.files.iter().chain(&search.compared).filter(is_changed);
         let mut paths = BTreeSet::from_iter(files.map(|file| file.directory.as_path()));
-        paths.extend(now.claims.iter().map(|claim| claim.item.path.as_path()));
         paths.extend(now.risks.iter().filter_map(Found::path));
+        // No flag accepts these, as in the survey.
+        let claimed = now
+            .claims
+            .iter()
+            .map(|claim| (&DATA_IN_DOUBT, &*claim.item.path));
+        let found = Vec::from_iter(
+            paths
+                .into_iter()
+                .map(|path| (&DATA_UNCLAIMED, path))
+                .chain(claimed),
+        );
         // The next freeze may no longer find a temporary file.
-        changed.retain(|path| {
-            let mut found = paths.iter();
-            found.any(|found| path.starts_with(found) || found.starts_with(path))
-        });
-        let risk = |path| Found::at(&DATA_UNCLAIMED, path, "changed just now");
-        Ok(paths.into_iter().map(risk).collect())
+        *changed = found.iter().map(|(_, path)| path.to_path_buf()).collect();
+        let report = |(obstacle, path)| Found::at(obstacle, path, "changed just now");
+        Ok(found.into_iter().map(report).collect())
     }
 }
 

@@ -897,7 +897,7 @@ fn the_files_of_its_user_are_compared_for_own_code() {
         0,
         "/root/.ssh/id /srv/monthly/a/1 /srv/monthly/b/1 /var/lib/tool/state",
     );
-    let all = ["/root/.ssh", "/srv/monthly", "/var/lib/tool"];
+    let all = ["/root/.ssh/id", "/srv/monthly", "/var/lib/tool"];
     let found = host.discover("own.service");
     assert_eq!(compared(&found), all);
     assert_eq!(objects(&found, "data-unclaimed"), [""; 0]);

@@ -47,6 +47,8 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
 ];
+/// For so long, the default mount option `relatime` records no further read of a file.
+const RELATIME_SECONDS: i64 = 24 * 3600;
 /// Packages list it, but the administrator fills it.
 const WEB_ROOT: &str = "/var/www";
 /// Only what a service's own account has written there counts.
@@ -305,7 +307,9 @@ impl<'a> Judge<'a> {
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
         let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
             || file.rights & libc::S_IROTH != 0
-                && file.read_at.is_some_and(|time| evidence.is_recent(time));
+                && file
+                    .read_at
+                    .is_some_and(|time| evidence.is_recent(time + RELATIME_SECONDS));
         // Code that no package has may compute any path, at any later time. So no timestamp can clear a file of its user. Another
         // user's counts once it is used, unless a person or a package accounts for that.
         let is_candidate = match is_own {
@@ -329,6 +333,9 @@ impl<'a> Judge<'a> {
                 Verdict::InDoubt(if is_home { &file.path } else { innermost })
             } else if self.area.is_scratch {
                 Verdict::Stays
+            } else if in_home.contains(&".ssh") {
+                // A copy of the directory would replace the destination's `authorized_keys`.
+                Verdict::Compared(&file.path)
             } else {
                 Verdict::Compared(outermost)
             },

@@ -16,6 +16,7 @@ use pmig_image::tree::Tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
+use pmig_wire::mm::vma;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -105,14 +106,16 @@ pub fn left_in_shm(tree: &Tree) -> Vec<Found> {
 }
 
 /// Names the files in /dev/shm that a job writes as it leaves its home node. Each host has its own /dev/shm, so its user would not
-/// find the output. What is mapped is shared memory, and moves with the job.
+/// find the output. What it writes through a mapping is shared memory, and moves with the job.
 pub fn written_in_shm(tree: &Tree) -> Vec<Found> {
     let image = tree.homefs.image.as_ref();
     if !image.is_some_and(|image| image.view.is_some() && image.home.is_none()) {
         return Vec::new();
     }
     let vmas = tree.processes.iter().flat_map(|image| &image.vmas);
-    let mapped = HashSet::<u32>::from_iter(vmas.map(|vma| vma.file.get()));
+    let flags = vma::SHARED | vma::WRITE;
+    let shared = vmas.filter(|vma| vma.flags.get() & flags == flags);
+    let mapped = HashSet::<u32>::from_iter(shared.map(|vma| vma.file.get()));
     let mut written = BTreeSet::new();
     let in_shm = || {
         let all = tree.files.iter().filter(|file| file.can_be_offered());

@@ -25,6 +25,7 @@ mod workload;
 
 use crate::host::common::enter;
 use crate::host::common::failure;
+use crate::host::common::members;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::parked::is_gone;
@@ -51,7 +52,6 @@ use pmig_files::stream;
 use pmig_files::undo_log::UndoLog;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
-use pmig_image::process::Image;
 use pmig_image::ranges;
 use pmig_image::siblings;
 use pmig_image::tree::Tree;
@@ -240,9 +240,9 @@ impl Source for HostSource {
 
     fn wait_until_idle(&mut self) -> Result<(), Failure> {
         // That leaves little for the pause. What it finds is found again there, unless it has gone.
-        self.find_late_writes(&Vec::from_iter(
-            self.survey.processes.iter().map(Image::host_pid),
-        ))?;
+        if self.late_writes.is_some() {
+            self.find_late_writes(&members(&self.plan.request.target)?)?;
+        }
         let census = Census::take(&self.survey);
         self.census = Some(census.map_err(pmig_proto::system_error("the namespaces"))?);
         self.departure.idle_at = self
