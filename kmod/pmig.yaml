@@ -257,6 +257,11 @@ attribute-sets:
         type: binary
         value: 33
         doc: A bitmap with a bit for each TCP port, and then one for each UDP port.
+      -
+        name: discard
+        type: flag
+        value: 34
+        doc: The packets are never queued, since another host gets them too.
 
 operations:
   list:
@@ -765,6 +770,7 @@ operations:
           attributes:
             - addresses
             - ports
+            - discard
 
 mcast-groups:
   list:

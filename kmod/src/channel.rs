@@ -288,6 +288,9 @@ fn guard(request: &Request<'_>) -> Result<(), Failure> {
         return Ok(());
     };
     let mut hold = inet::Hold::new(addresses(request)?, Some(ports))?;
+    if request.flag(Attribute::Discard) {
+        hold.discard();
+    }
     hold.block_all();
     table::with_guard(|holds| match holds.len() < MAX_HOLDS {
         true => Ok(holds.push(hold, GFP_KERNEL)?),

@@ -70,17 +70,22 @@ while client.recv(99):
 """
 
 
-def prepare() -> None:
+def prepare_boot() -> None:
+    """Also counts the packets with which the server would refuse its clients."""
     write(SERVER, "/etc/systemd/system/pmig-runner.service.d/network.conf", NETWORK)
     # It also mounts the disk that has the module of the running kernel.
     write(SERVER, "/etc/modprobe.d/pmig.conf", "install pmig mount -r /dev/vdb /mnt && insmod /mnt/pmig.ko && umount /mnt\n")
     run(SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl daemon-reload")
+    write(0, "/tmp/refusals.nft", REFUSALS)
+    run(0, "nft -f /tmp/refusals.nft && sysctl -q net.ipv4.tcp_syn_retries=15")
+
+
+def prepare() -> None:
+    prepare_boot()
     # As behind a router. On its own segment, a `connect` to a host that is down fails without any packet.
     hardware = run(SERVER, "cat /sys/class/net/eth0/address")
     for address in (ADDRESS, SERVICE_ADDRESS):
         run(0, f"ip neighbour replace {address} lladdr {hardware} dev eth0 nud permanent")
-    write(0, "/tmp/refusals.nft", REFUSALS)
-    run(0, "nft -f /tmp/refusals.nft && sysctl -q net.ipv4.tcp_syn_retries=15")
 
 
 def await_boot() -> dict:
@@ -535,20 +540,21 @@ def waits(*sizes: int) -> None:
 
 WHOLE_SERVER: list[Part] = [firewall, incus, compose, published, database, postfix, supervised, cron, tmux, outgoing, site]
 upgrade = partial(reboot, verb="upgrade-by")
-main(
-    {
-        "one_service": partial(keeps, [redis], upgrade),
-        "jobs": partial(keeps, [tmux, temporary_file, outgoing], by_systemctl, from_tmux, by_kexec),
-        "drained": partial(keeps, [redis, outgoing], by_drain),
-        "failures": failures,
-        "shutdown": tells_of_shutdown,
-        "changed_address": changed_address,
-        "lxc": partial(keeps, [lxc], reboot),
-        "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
-        "podman": partial(keeps_container, "podman", [podman], "always"),
-        "waits": waits,
-        "server": keeps_server_then_falls_back,
-        "compose_unit": partial(keeps, [compose_unit], reboot, reboot),
-        "server_by_kexec": partial(keeps, WHOLE_SERVER, by_kexec),
-    }
-)
+if __name__ == "__main__":
+    main(
+        {
+            "one_service": partial(keeps, [redis], upgrade),
+            "jobs": partial(keeps, [tmux, temporary_file, outgoing], by_systemctl, from_tmux, by_kexec),
+            "drained": partial(keeps, [redis, outgoing], by_drain),
+            "failures": failures,
+            "shutdown": tells_of_shutdown,
+            "changed_address": changed_address,
+            "lxc": partial(keeps, [lxc], reboot),
+            "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
+            "podman": partial(keeps_container, "podman", [podman], "always"),
+            "waits": waits,
+            "server": keeps_server_then_falls_back,
+            "compose_unit": partial(keeps, [compose_unit], reboot, reboot),
+            "server_by_kexec": partial(keeps, WHOLE_SERVER, by_kexec),
+        }
+    )

@@ -22,7 +22,7 @@ extras_unpack() {
 	"${apt[@]}" update >&2
 	"${apt[@]}" download "$@" >&2
 	for package in "$work"/*.deb; do dpkg-deb --extract "$package" "$work/root"; done
-	rm -rf "$work/root/usr/share"
+	find "$work/root/usr/share" -mindepth 1 -maxdepth 1 ! -name dbus-1 -exec rm -rf {} +
 	mv "$work/root" "$to"
 	rm -rf "$work"
 }

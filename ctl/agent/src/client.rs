@@ -4,6 +4,7 @@
 use crate::api::migrate::Migrated;
 use crate::api::reboot::RebootPlan;
 use crate::api::reboot::RebootRequest;
+use crate::api::reboot::ReturnRequest;
 use crate::api::RecallReport;
 use std::io;
 use std::os::fd::AsFd;
@@ -218,12 +219,38 @@ impl Client {
         }
     }
 
-    /// Restores the work that was saved before this boot.
-    pub fn resume(mut self) -> Result<(), Failure> {
-        match self.follow(&Request::Resume, &[], drop)? {
+    /// Brings the work back from its twin.
+    pub fn bring_back(
+        mut self,
+        request: ReturnRequest,
+        progress: impl FnMut(Progress),
+    ) -> Result<(), Failure> {
+        self.carry_out(&Request::Return(request), progress)
+    }
+
+    /// See [`Request::LeaveTwin`].
+    pub(crate) fn leave_twin(
+        mut self,
+        facts: Vec<u8>,
+        accepted: Vec<String>,
+    ) -> Result<(), Failure> {
+        self.carry_out(&Request::LeaveTwin { facts, accepted }, drop)
+    }
+
+    fn carry_out(
+        &mut self,
+        request: &Request,
+        progress: impl FnMut(Progress),
+    ) -> Result<(), Failure> {
+        match self.follow(request, &[], progress)? {
             Reply::Done => Ok(()),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Restores the work that was saved before this boot.
+    pub fn resume(mut self) -> Result<(), Failure> {
+        self.carry_out(&Request::Resume, drop)
     }
 
     /// Returns the agent's status.

@@ -51,6 +51,7 @@ use crate::migrate::destination;
 use crate::migrate_order;
 use crate::peer;
 use crate::policy;
+use crate::reboot::spare;
 use crate::recall;
 use crate::registry::Channel;
 use crate::residents::JobInfo;
@@ -168,6 +169,7 @@ pub(crate) fn answer(
         Purpose::Custody => custody::answer(agent, welcome(agent, connection)?.as_mut()),
         Purpose::Changes => conflicts::answer(agent, welcome(agent, connection)?.as_mut()),
         Purpose::Mail => mail::receive(agent, welcome(agent, connection)?.as_mut()),
+        Purpose::Twin => spare::answer(agent, welcome(agent, connection)?.as_mut()),
         Purpose::Logs => visits::receive_logs(agent, welcome(agent, connection)?.as_mut()),
         Purpose::Query(migration) => settle(agent, welcome(agent, connection)?, migration),
         Purpose::Recall => recall::owner::answer(agent, welcome(agent, connection)?),

@@ -5,6 +5,9 @@ use pmig_runtime::systemd::scope::AGENT_UNIT;
 use procfs::net::TcpState;
 use procfs::ProcError;
 
+const OF_AN_ENGINE: &str = "it is part of a container engine";
+const DELIVERS_MAIL: &str = "it delivers the host's mail";
+
 /// What they do, and their names without `.service` and the instance. A `*` matches any text.
 const SERVICES: [(&str, &str); 13] = [
     (
@@ -13,7 +16,7 @@ const SERVICES: [(&str, &str); 13] = [
     ),
     (
         "it starts logins or scheduled jobs",
-        "ssh sshd getty serial-getty console-getty container-getty cron crond anacron atd",
+        "ssh sshd sshd-* getty serial-getty console-getty container-getty cron crond anacron atd",
     ),
     ("it keeps the host's logs", "rsyslog syslog-ng auditd"),
     (
@@ -33,7 +36,7 @@ const SERVICES: [(&str, &str); 13] = [
          nfs-blkmap nfsdcld fsidd unattended-upgrades packagekit",
     ),
     (
-        "it is part of a container engine",
+        OF_AN_ENGINE,
         "docker containerd podman podman-restart netavark-* incus incus-lxcfs incus-startup incus-user lxc lxc-net \
          lxc-monitord lxcfs",
     ),
@@ -47,7 +50,7 @@ const SERVICES: [(&str, &str); 13] = [
         "prometheus-node-exporter* node_exporter zabbix-agent* munin-node nagios-nrpe-server snmpd collectd netdata telegraf",
     ),
     // Unlike Postfix's, its `sendmail` needs the whole spool.
-    ("it delivers the host's mail", "exim4"),
+    (DELIVERS_MAIL, "exim4"),
     ("it is part of pmig", "pmig-*"),
 ];
 
@@ -92,6 +95,11 @@ pub const SCHEDULERS: [&str; 4] = ["cron", "crond", "anacron", "atd"];
 /// Returns whether a reboot that keeps the server's work starts the service `unit` anew.
 pub(crate) fn restarts_at_reboot(unit: &str) -> bool {
     role(unit).is_some() && !SCHEDULERS.contains(&unit.trim_end_matches(".service"))
+}
+
+/// Returns whether the service `unit` belongs to the host, but keeps state for the work, and so runs only on the host that has that.
+pub(crate) fn follows_the_work(unit: &str) -> bool {
+    role(unit).is_some_and(|role| [OF_AN_ENGINE, DELIVERS_MAIL].contains(&role))
 }
 
 /// In doubt it does: a drain then refuses the mail server, and does not leave it behind.

@@ -200,8 +200,10 @@ fn answer(
         (Request::Sever(pid), None) => pmig_ties::requests::sever(agent.as_ref(), pid).map(|()| Reply::Severed),
         (Request::Recall { is_dry, accepted }, None) => recall::home::run(agent, &stream, is_dry, &accepted).map(Reply::Recalled),
         (Request::Away, None) => away::list(agent).map(Reply::Away).map_err(pmig_proto::system_error("the ownership records")),
-        (Request::Reboot(request), None) if request.detaches => return reboot::save::detached(agent, &request, &mut stream),
-        (Request::Reboot(request), None) => reboot::save::serve(agent, &request, &stream),
+        (Request::Reboot(request), None) if request.detaches => return reboot::requests::detached(agent, &request, &mut stream),
+        (Request::Reboot(request), None) => reboot::requests::serve(agent, &request, &stream),
+        (Request::Return(request), None) => reboot::requests::bring_back(agent, &request, &stream),
+        (Request::LeaveTwin { facts, accepted }, None) => reboot::requests::leave_twin(agent, &facts, accepted, &stream),
         (Request::Resume, None) => reboot::resume::serve(agent, &stream).map(|()| Reply::Done),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {

@@ -22,6 +22,7 @@ use crate::commit::ownership;
 use crate::commit::recovery;
 use crate::commit::resolution;
 use crate::peers;
+use crate::reboot::spare;
 use crate::requests;
 use crate::requests::LocalSocket;
 
@@ -48,6 +49,7 @@ impl Agent {
         custody::watch(self)?;
         visits::watch(self)?;
         mail::watch(self)?;
+        spare::watch(self)?;
         switchover::retry(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()

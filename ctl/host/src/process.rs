@@ -154,6 +154,8 @@ impl ProcessFacts {
         } else if program::is_relay(&self.executable) || self.is_guard() {
             &selection::MIGRATED
         } else if own.line.contains(&self.pid)
+            // The twin of another server. A copy of it would be a second owner of that one's work.
+            || self.cgroup.contains("/pmig-twin@")
             || (self.executable == own.executable
                 && self.executable.is_absolute()
                 && !self.is_self_test())

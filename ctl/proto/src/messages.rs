@@ -72,6 +72,8 @@ pub enum Purpose {
     Changes,
     /// A message for the maildrop of a mail server.
     Mail,
+    /// A call between a server and the spare that has its twin.
+    Twin,
 }
 
 impl Purpose {

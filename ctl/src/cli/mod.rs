@@ -324,6 +324,9 @@ pub(crate) enum Command {
         /// The step
         step: reboot::BootStep,
     },
+    /// Take a step of the twin of `reboot --via`
+    #[command(hide = true, subcommand)]
+    Twin(reboot::TwinStep),
     /// Relay a connection from ssh to the local agent
     #[command(hide = true, name = ssh::RELAY_VERB)]
     Relay,

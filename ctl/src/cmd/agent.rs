@@ -105,7 +105,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let agent = Agent::new(machine.into(), transport, journal, options, faults);
     undo::clean_up();
     agent.recover()?;
-    if let Err(error) = pmig_agent::reboot::save::recover() {
+    if let Err(error) = pmig_agent::reboot::save::recover(&Cordon::of(&context.socket)) {
         tracing::error!(%error, "cannot complete or undo a reboot");
     }
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));

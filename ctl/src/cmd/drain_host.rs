@@ -273,6 +273,7 @@ impl<'a> LocalHost<'a> {
         let arguments = RebootArgs {
             dry_run: false,
             except: Vec::new(),
+            twin: Default::default(),
             kexec: false,
             kernel: None,
             at_shutdown: true,

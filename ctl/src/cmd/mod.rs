@@ -52,6 +52,7 @@ mod ties;
 mod top;
 mod top_view;
 mod trust;
+mod twin;
 mod undrain;
 mod wait_in_call;
 
@@ -144,8 +145,12 @@ pub fn main() -> ExitCode {
             self_test::run_program(&name),
         ),
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments, verbose)),
+        Command::Reboot(arguments) if arguments.twin.recall || arguments.twin.take_back => {
+            ("reboot", twin::bring_back(&context, &arguments))
+        }
         Command::Reboot(arguments) => ("reboot", reboot::run(&context, &arguments, verbose)),
         Command::Boot { step } => ("boot", boot::run(&context, step)),
+        Command::Twin(step) => ("twin", twin::step(step)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
         Command::Relay => (RELAY_VERB, relay::run(&context)),

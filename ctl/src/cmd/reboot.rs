@@ -14,10 +14,13 @@ use anyhow::Context as _;
 use pmig_agent::api::reboot::Ending;
 use pmig_agent::api::reboot::RebootPlan;
 use pmig_agent::api::reboot::RebootRequest;
+use pmig_agent::api::reboot::Via;
 use pmig_agent::client::Client;
 use pmig_agent::cordon::Cordon;
+use pmig_agent::reboot::away::Away;
 use pmig_agent::reboot::outcome::cause_of;
 use pmig_agent::reboot::outcome::tell_next_boot;
+use pmig_agent::reboot::outcome::Outcome;
 use pmig_agent::reboot::save;
 use pmig_drain::work;
 use pmig_drain::work::ServerWork;
@@ -31,6 +34,8 @@ use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::targets;
 use pmig_sys::kexec;
+use pmig_twin::inside;
+use pmig_twin::store::Twin;
 use serde::Serialize;
 use std::io;
 
@@ -39,8 +44,6 @@ const BOOT_UNITS: [(&str, &str); 2] = [
     ("sysinit.target", "pmig-guard.service"),
     ("multi-user.target", "pmig-resume.service"),
 ];
-/// How often the work is listed, if some of it ends or begins meanwhile.
-const ATTEMPTS: usize = 5;
 
 /// Fails unless this host is at rest, and its next boot can end the reboot.
 fn check_host(context: &Context, arguments: &RebootArgs) -> anyhow::Result<()> {
@@ -59,6 +62,28 @@ fn check_host(context: &Context, arguments: &RebootArgs) -> anyhow::Result<()> {
         }
     }
     let busy = |text: &str| Err(Failure::new(FailureCode::Busy, text).into());
+    if inside::is_twin() {
+        return busy("this is a twin: run `pmigctl reboot --recall` on its server");
+    }
+    for twin in Twin::all()?.iter().filter(|_| !arguments.at_shutdown) {
+        if twin.is_running()? {
+            return busy(&format!(
+                "the twin of {} runs here: wait until its work is back",
+                twin.name
+            ));
+        }
+    }
+    for path in &arguments.twin.leave_dir {
+        let is_plain = path
+            .canonicalize()
+            .with_context(|| format!("--leave-dir {}", path.display()))?
+            == *path;
+        anyhow::ensure!(
+            is_plain && path.parent().is_some(),
+            "--leave-dir {}: name a path below /, without symlinks",
+            path.display()
+        );
+    }
     if !status.active.is_empty() || !status.in_doubt.is_empty() {
         return busy("a migration has not ended: see `pmigctl status`");
     }
@@ -126,6 +151,11 @@ fn request_for(arguments: &RebootArgs, all: &ServerWork, ending: Option<Ending>)
         directory: arguments.drained.clone().map(|(_, directory)| directory),
         ending,
         detaches: ending.is_some() && all.around.is_some(),
+        via: arguments.twin.via.clone().map(|spare| Via {
+            spare,
+            left: arguments.twin.leave_dir.clone(),
+            keeps_twin: arguments.twin.keep_twin,
+        }),
     }
 }
 
@@ -164,6 +194,7 @@ fn make_plan(
     let mut plan = Plan {
         kernel: kernel.to_owned(),
         excepted: all.excepted.clone(),
+        spare: arguments.twin.via.clone(),
         boot_ms: boot_ms(arguments.kexec)?,
         ..Plan::default()
     };
@@ -190,13 +221,14 @@ fn carry_out(
 ) -> anyhow::Result<()> {
     let ending = match (arguments.at_shutdown, arguments.kexec) {
         (true, _) => Ending::Shutdown,
+        _ if arguments.twin.no_reboot => Ending::Stay,
         (_, true) => next_kernel::load(kernel).map(|()| Ending::Kexec)?,
         _ => Ending::Reboot,
     };
     let request = request_for(arguments, all, Some(ending));
     match ask(context, request, "saving") {
         // The agent has ended, with the host or before it. The next one reboots.
-        Err(_) if save::is_committed()? => Ok(()),
+        Err(_) if arguments.twin.via.is_none() && save::is_committed()? => Ok(()),
         Err(failure) if arguments.kexec => {
             kexec::unload().map_err(Into::into).and(Err(failure.into()))
         }
@@ -220,11 +252,14 @@ fn plan_and_reboot(
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     check_host(context, arguments)?;
-    let kernel = arguments
-        .kernel
-        .clone()
-        .map_or_else(next_kernel::newest, Ok)?;
-    next_kernel::require_module(&kernel)?;
+    let mut kernel = String::new();
+    if !arguments.twin.no_reboot {
+        kernel = arguments
+            .kernel
+            .clone()
+            .map_or_else(next_kernel::newest, Ok)?;
+        next_kernel::require_module(&kernel)?;
+    }
     if arguments.kexec {
         next_kernel::files(&kernel)?;
     }
@@ -240,7 +275,7 @@ fn plan_and_reboot(
             }
             arguments.at_shutdown
                 || [FailureCode::NoSuchProcess, FailureCode::Busy].contains(&failure.code)
-                    && attempts < ATTEMPTS
+                    && attempts < save::ATTEMPTS
         };
         if plan
             .restarted
@@ -275,7 +310,16 @@ fn plan_and_reboot(
             _ if context.json => print_json(&plan, reboots)?,
             _ if !reboots => {}
             Some(name) => println!("This command ends now, so that {name} can be kept. The reboot follows; if not, `pmigctl status` says why."),
-            None => println!("The work is saved, and this host reboots."),
+            None => match &arguments.twin.via {
+                Some(spare) => {
+                    let next = match arguments.twin.no_reboot {
+                        true => "It comes back at the next boot, or with `pmigctl reboot --recall`.",
+                        false => "This host reboots, and then takes it back.",
+                    };
+                    print!("The work runs on {spare}. {next}\n{}", Outcome::read()?.unwrap_or_default());
+                }
+                None => println!("The work is saved, and this host reboots."),
+            },
         }
         return Ok(match plan.restarted.is_empty() {
             true => ExitStatus::Success,
@@ -317,7 +361,7 @@ fn run_cordoned(
         .context("cannot mark this host as drained")?;
     let status = plan_and_reboot(context, arguments, verbose);
     // If this command ends before the freeze, the agent sets its own.
-    let is_saved = save::is_committed()?;
+    let is_saved = save::is_committed()? || Away::current()?.is_some();
     if let Some(cordon) = cordon.filter(|_| !is_saved) {
         cordon.lift().context("cannot undrain this host")?;
     }

@@ -4,6 +4,7 @@
 
 use crate::cmd::table;
 use pmig_agent::api::reboot::RebootPlan;
+use pmig_agent::api::reboot::TwinPlan;
 use pmig_agent::api::reboot::Work;
 use pmig_proto::Failure;
 use pmig_proto::Target;
@@ -44,6 +45,10 @@ pub(super) struct Plan {
     pub(super) free_bytes: u64,
     /// How long this boot took, without the firmware if the next skips that.
     pub(super) boot_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) spare: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) twin: Option<TwinPlan>,
 }
 
 impl Plan {
@@ -65,7 +70,7 @@ impl Plan {
         }
         self.needed_bytes +=
             found.file_bytes + self.kept.iter().map(|kept| kept.bytes).sum::<u64>();
-        self.free_bytes = found.free_bytes;
+        (self.free_bytes, self.twin) = (found.free_bytes, found.twin);
     }
 
     /// Writes it, and leaves nothing out if it is `verbose`.
@@ -99,12 +104,15 @@ impl Plan {
         if !self.excepted.is_empty() {
             writeln!(out, "Excepted: {}", table::some_of(&self.excepted))?;
         }
-        writeln!(
-            out,
-            "Kept through the reboot into {}:{}",
-            self.kernel,
-            if self.kept.is_empty() { " nothing" } else { "" }
-        )?;
+        let nothing = if self.kept.is_empty() { " nothing" } else { "" };
+        match &self.spare {
+            Some(spare) => writeln!(out, "Kept running in a twin on {spare}:{nothing}")?,
+            None => writeln!(
+                out,
+                "Kept through the reboot into {}:{nothing}",
+                self.kernel
+            )?,
+        }
         let names = Vec::from_iter(self.kept.iter().map(|kept| kept.name.as_str()));
         for line in names.chunks(NAMES_IN_LINE).take(most(MAX_KEPT_LINES)) {
             writeln!(out, "  {}", line.join(", "))?;
@@ -121,6 +129,10 @@ impl Plan {
             table::size(self.needed_bytes),
             table::size(self.free_bytes)
         )?;
+        if let Some(twin) = self.twin {
+            let [bytes, free] = [twin.bytes + self.needed_bytes, twin.free_bytes].map(table::size);
+            return writeln!(out, "The twin needs up to {bytes} of the {free} free on the spare, less what --leave-dir names.");
+        }
         writeln!(
             out,
             "Clients wait for the shutdown and the boot; the last boot took {} s.",
@@ -164,6 +176,7 @@ mod tests {
                 members: members.collect(),
                 file_bytes: 4 << 20,
                 free_bytes: 1 << 30,
+                twin: None,
             },
         );
         plan.write(&mut text, false)?;

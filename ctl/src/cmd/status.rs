@@ -8,6 +8,7 @@ use crate::cmd::table;
 use crate::cmd::ties;
 use pmig_agent::api::Away;
 use pmig_agent::client::Client;
+use pmig_agent::reboot::away;
 use pmig_agent::reboot::outcome::Outcome;
 use pmig_proto::ExitStatus;
 use pmig_proto::Forwarding;
@@ -29,7 +30,7 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
         Vec::new()
     });
     let conflicts = set_aside::conflicts()?;
-    let reboot = Outcome::read()?;
+    let (reboot, twin) = (Outcome::read()?, away::Away::current()?);
     if context.json {
         #[derive(Serialize)]
         struct WithFailures<'a> {
@@ -43,6 +44,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
             away: Vec<Away>,
             #[serde(skip_serializing_if = "Option::is_none")]
             reboot: Option<Outcome>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            twin_on: Option<String>,
         }
         let report = &report;
         output::print_json(
@@ -53,9 +56,14 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
                 conflicts,
                 away,
                 reboot,
+                twin_on: twin.map(|twin| twin.spare),
             },
         )?;
     } else {
+        if let Some(twin) = twin {
+            let (spare, age) = (&twin.spare, humantime::format_duration(twin.age()));
+            writeln!(io::stdout(), "This host's work has been in its twin on {spare} for {age}. `pmigctl reboot --recall` brings it back.")?;
+        }
         write!(io::stdout(), "{}", reboot.unwrap_or_default())?;
         write(&mut io::stdout(), &report)?;
         write_away(&mut io::stdout(), &away)?;

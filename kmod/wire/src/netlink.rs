@@ -213,11 +213,13 @@ pub enum Attribute {
     TimerId = 32,
     /// Bytes: a bitmap of [`PORTS_BYTES`], whose bits [`port_bit`] names.
     Ports = 33,
+    /// Flag. The packets are never queued.
+    Discard = 34,
 }
 
 impl Attribute {
     /// The highest number.
-    pub const MAX: u16 = Attribute::Ports as u16;
+    pub const MAX: u16 = Attribute::Discard as u16;
 }
 
 /// The size of [`Attribute::Ports`]: a bit for each TCP port, and then one for each UDP port.

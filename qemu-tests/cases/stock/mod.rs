@@ -27,6 +27,7 @@ mod sites;
 mod state;
 mod surroundings;
 mod tutorial;
+mod twin;
 mod units;
 mod upgrade;
 mod visitors;
@@ -65,6 +66,7 @@ pub(crate) fn cases() -> Vec<Case> {
         state::cases(),
         surroundings::cases(),
         tutorial::cases(),
+        twin::cases(),
         upgrade::cases(),
     ];
     subjects.into_iter().flatten().collect()

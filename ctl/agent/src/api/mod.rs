@@ -84,6 +84,15 @@ pub enum Request {
     Reboot(reboot::RebootRequest),
     /// Restore the work that was saved before this boot.
     Resume,
+    /// Bring the work back from its twin. The answers are as for [`Request::Migrate`].
+    Return(reboot::ReturnRequest),
+    /// In a twin: save the work for its server.
+    LeaveTwin {
+        /// The server's encoded facts.
+        facts: Vec<u8>,
+        /// The codes of the accepted risks.
+        accepted: Vec<String>,
+    },
 }
 
 impl Body for Request {

@@ -4,6 +4,7 @@
 
 use pmig_proto::Failure;
 use pmig_proto::Target;
+use pmig_twin::merge::Side;
 use serde::Deserialize;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -29,10 +30,43 @@ pub enum Ending {
     Kexec,
     /// Nothing: the host is shutting down.
     Shutdown,
+    /// Nothing: the work is for another host.
+    Stay,
+}
+
+/// Keeps the work running in a twin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Via {
+    /// The host that runs the twin.
+    pub spare: String,
+    /// The absolute paths that the twin does not get.
+    pub left: Vec<PathBuf>,
+    /// Whether the spare keeps the twin's files afterwards.
+    pub keeps_twin: bool,
+}
+
+/// Ends a stay in a twin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReturnRequest {
+    /// Whose version of a file that both hosts have changed is used.
+    pub winner: Option<Side>,
+    /// Whether the work starts anew if the spare cannot be reached.
+    pub takes_back: bool,
+    /// The codes of the accepted risks.
+    pub accepted: Vec<String>,
+}
+
+/// The room that a twin needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TwinPlan {
+    /// What the server's file systems hold, with the paths that the twin does not get.
+    pub bytes: u64,
+    /// What is free on the spare.
+    pub free_bytes: u64,
 }
 
 /// Saves the server's work for its next boot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebootRequest {
     /// All of it.
     pub work: Vec<Work>,
@@ -48,6 +82,8 @@ pub struct RebootRequest {
     pub ending: Option<Ending>,
     /// Whether the client is a part of the work. It is answered at once, and the rest begins when it has exited.
     pub detaches: bool,
+    /// Where it runs meanwhile.
+    pub via: Option<Via>,
 }
 
 /// What the checks have found.
@@ -59,4 +95,6 @@ pub struct RebootPlan {
     pub file_bytes: u64,
     /// The room for the checkpoint.
     pub free_bytes: u64,
+    /// With [`RebootRequest::via`].
+    pub twin: Option<TwinPlan>,
 }

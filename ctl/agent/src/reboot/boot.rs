@@ -2,30 +2,37 @@
 
 //! The two steps of a boot that work without the agent and the module.
 
+use crate::reboot::away::Away;
+use crate::reboot::away::Stage;
 use crate::reboot::files;
 use crate::reboot::files::Kind;
 use crate::reboot::outcome::publish_shutdown;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::record;
+use crate::reboot::record::mapped;
 use crate::reboot::record::Commit;
 use crate::reboot::record::Kept;
 use crate::reboot::record::Record;
 use crate::reboot::record::COMMITTED;
 use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::TRIED;
+use nix::unistd::sethostname;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
-use pmig_sys::kernel::KernelError;
 use pmig_sys::procfs;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
+use pmig_twin::firewall::Firewall;
+use pmig_twin::inside;
+use pmig_twin::inside::Gate;
 use std::fs;
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -38,30 +45,98 @@ const UNRESTORED: &str = "/var/lib/pmig/unrestored";
 const WORKSPACES: &str = "/var/lib/pmig/containers";
 
 /// Keeps this host from answering the peers of the work.
-pub(super) fn guard(commit: &Commit) -> Result<(), KernelError> {
-    let mapped = |address: &IpAddr| match address {
-        IpAddr::V4(own) => own.to_ipv6_mapped().octets(),
-        IpAddr::V6(own) => own.octets(),
-    };
-    let mut kernel = Netlink.open()?;
-    commit.ports.iter().try_for_each(|(own, ports)| match own {
-        Some(address) => kernel.guard(&[mapped(address)], ports),
-        None => kernel.guard(&Vec::from_iter(commit.addresses.iter().map(mapped)), ports),
-    })
+pub(super) fn guard(commit: &Commit) -> io::Result<()> {
+    if inside::is_twin() {
+        return inside::set_gate(Gate::Closed);
+    }
+    let mut kernel = Netlink.open().map_err(io::Error::other)?;
+    let all = Vec::from_iter(commit.addresses.iter().copied().map(mapped));
+    let guarded = commit.ports.iter().try_for_each(|(own, ports)| match own {
+        Some(address) => kernel.guard(&[mapped(*address)], ports, false),
+        None => kernel.guard(&all, ports, false),
+    });
+    guarded.map_err(io::Error::other)
 }
 
 /// Lifts the guard and the fences. Without the module there is no guard.
 pub(super) fn release(record: &Record) -> io::Result<()> {
     let lifted = match Path::new("/sys/module/pmig").try_exists()? {
-        true => Netlink.open().and_then(|mut kernel| kernel.lift_guard()),
+        _ if inside::is_twin() => inside::set_gate(Gate::Open),
+        true => Netlink
+            .open()
+            .and_then(|mut kernel| kernel.lift_guard())
+            .map_err(io::Error::other),
         false => Ok(()),
     };
-    record.unfence().and(lifted.map_err(io::Error::other))
+    record.unfence().and(lifted)
+}
+
+/// The first step of a twin's boot. One that has no saved work starts the services from their data.
+pub fn enter_twin() -> io::Result<()> {
+    sethostname(fs::read_to_string(inside::path(inside::HOSTNAME))?)?;
+    Firewall::load(&inside::path(inside::FIREWALL))?
+        .ok_or(io::ErrorKind::NotFound)?
+        .apply()?;
+    if Path::new(DIRECTORY).try_exists()? {
+        return Ok(());
+    }
+    fs::write(inside::path(inside::RESTARTED), "")?;
+    inside::set_gate(Gate::Open).and_then(|()| start_twins_work())
+}
+
+/// It needs no D-Bus.
+fn start_twins_work() -> io::Result<()> {
+    command::run(&["systemctl", "start", "--no-block", inside::WORK_TARGET]).map(drop)
+}
+
+fn set_last_pid(pid: u32) -> io::Result<()> {
+    fs::write(procfs::path::sysctl("kernel/ns_last_pid"), pid.to_string())
+}
+
+/// Lets nothing restore the saved work, so that [`finish`] starts it anew.
+pub(super) fn give_up_saved_work() -> io::Result<()> {
+    record::rename(COMMITTED, TRIED).unless_gone().map(drop)
+}
+
+/// Like [`begin`] on a host that runs. The work `has_returned` from a twin, or else has never left.
+pub(super) fn begin_while_running(has_returned: bool) -> io::Result<()> {
+    let (_lock, mut outcome) = (record::lock()?, Outcome::default());
+    let Some(record) = Record::read()?.filter(|_| !Path::new(TOKEN).exists()) else {
+        return Ok(());
+    };
+    let prepared = match record::path(TRIED).try_exists()? {
+        true => Err(io::Error::other("it was not saved where it has last run")),
+        false => prepare(&record, Host::Running { has_returned }, &mut outcome),
+    };
+    if let Err(cause) = prepared {
+        record
+            .members
+            .iter()
+            .for_each(|member| outcome.lose(&member.workload.name, &cause));
+    }
+    outcome.write()
+}
+
+/// Where the work is restored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Host {
+    Booting,
+    Running { has_returned: bool },
 }
 
 /// Precedes the network and all services. Sets the guard, and puts back the files, or else lets the boot start the services.
 pub fn begin() -> io::Result<()> {
     let _lock = record::lock()?;
+    match Away::read()? {
+        // The host has gone down before the work left, or after it was back.
+        Some(away) if away.stage == Stage::Home => away.forget()?,
+        Some(away) => {
+            let commit = Commit::load(&record::path(COMMITTED))?;
+            commit.map_or(Ok(()), |commit| set_last_pid(commit.last_pid_at_home))?;
+            return away.yield_ports();
+        }
+        None => {}
+    }
     let Some(record) = Record::read()? else {
         return Ok(());
     };
@@ -69,17 +144,19 @@ pub fn begin() -> io::Result<()> {
         return Ok(());
     }
     let mut outcome = Outcome::default();
-    if let Err(cause) = prepare(&record, &mut outcome) {
+    if let Err(cause) = prepare(&record, Host::Booting, &mut outcome) {
         record
             .members
             .iter()
             .for_each(|member| outcome.lose(&member.workload.name, &cause));
-        release(&record)?;
+        if !inside::is_on_trial()? {
+            release(&record)?;
+        }
     }
     outcome.write()
 }
 
-fn prepare(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
+fn prepare(record: &Record, host: Host, outcome: &mut Outcome) -> io::Result<()> {
     if record::rename(COMMITTED, TRIED).unless_gone()?.is_none() {
         return Err(io::Error::other(
             match record::path(TRIED).try_exists()? {
@@ -89,16 +166,22 @@ fn prepare(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
         ));
     }
     let commit = Commit::load(&record::path(TRIED))?.ok_or(io::ErrorKind::NotFound)?;
-    fs::write(
-        procfs::path::sysctl("kernel/ns_last_pid"),
-        commit.last_pid.to_string(),
-    )?;
+    if host == Host::Booting {
+        set_last_pid(commit.last_pid)?;
+    }
     let mut unpack = |kind| {
         let mut archives = commit
             .archives
             .iter()
             .filter(|archive| archive.kind == kind);
-        match archives.try_for_each(|archive| archive.unpack(Path::new(DIRECTORY))) {
+        let unpacked = archives.try_for_each(|archive| match host {
+            Host::Booting => archive.unpack(Path::new(DIRECTORY)),
+            Host::Running {
+                has_returned: false,
+            } if kind == Kind::Scratch => Ok(()),
+            Host::Running { .. } => archive.unpack_privately(Path::new(DIRECTORY)),
+        });
+        match unpacked {
             // Any user can leave a file that tar cannot put back. A workload that has it open is not restored.
             Err(error) if error.kind() != io::ErrorKind::InvalidData => {
                 outcome.missing_files.push(error.to_string());
@@ -112,7 +195,7 @@ fn prepare(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
     if guarded.is_ok() || record.members.iter().any(Kept::is_job) {
         unpack(Kind::Scratch)?;
     }
-    guarded.map_err(io::Error::other)?;
+    guarded?;
     unpack(Kind::Runtime)?;
     fs::create_dir_all("/run/pmig")?;
     fs::write(TOKEN, "")
@@ -245,7 +328,7 @@ fn keep_jobs(record: &Record, outcome: &mut Outcome) -> io::Result<()> {
 /// Ends the reboot: starts what has not been restored, keeps the checkpoints of such jobs, and removes the rest. `cause` is for
 /// those that have none yet.
 pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
-    let Some(_lock) = record::lock()? else {
+    let (Some(_lock), None) = (record::lock()?, Away::current()?) else {
         return Ok(None);
     };
     stored::remove(Path::new(TOKEN))?;
@@ -261,6 +344,12 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
         if !outcome.kept.contains(&member.workload.name) {
             outcome.lose(&member.workload.name, cause);
         }
+    }
+    let tell_spare =
+        |outcome: &Outcome| outcome.store(&inside::path(inside::OUTCOME), Durability::Volatile);
+    // The server restores it instead.
+    if inside::is_on_trial()? {
+        return tell_spare(&outcome).map(|()| Some(outcome));
     }
     // No later boot may restore what starts now, and a full disk may be what it lacks.
     let checkpoints = record.members.iter().filter(|member| !member.is_job());
@@ -282,6 +371,9 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
         .collect::<io::Result<()>>()?;
     record.remove()?;
     forget_fences(&record)?;
+    if inside::is_twin() {
+        start_twins_work().and_then(|()| tell_spare(&outcome))?;
+    }
     told.map(|()| Some(outcome))
 }
 

@@ -13,6 +13,9 @@ use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::stored;
 use pmig_ties::tmp_archive::OF_THE_SESSION;
+use pmig_twin::merge;
+use rustix::fs::RenameFlags;
+use rustix::fs::CWD;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -26,6 +29,7 @@ use std::io::Seek;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -36,10 +40,11 @@ const SCRATCH: [&str; 2] = ["/tmp", "/dev/shm"];
 /// Each entry of these has one owner. That of a unit which runs once in a boot must not come back.
 const RUNTIME: [&str; 2] = ["/run", "/run/lock"];
 /// The entries of those that the host makes anew, besides those that are named like its services.
-const OF_THE_HOST: [&str; 15] = [
+const OF_THE_HOST: [&str; 16] = [
     "containers",
     "credentials",
     "crun",
+    "host",
     "libpod",
     "lock",
     "log",
@@ -144,7 +149,45 @@ impl Archive {
 
     /// Puts the files back. Only those of a [`Kind::User`] may be unpacked while users can log in.
     pub(super) fn unpack(&self, directory: &Path) -> io::Result<()> {
-        let (path, mut tar) = (self.path(directory), Command::new("tar"));
+        self.extract(directory, Command::new("tar"))
+    }
+
+    /// Like [`Self::unpack`] while users can log in, who could mislead tar. Each entry is extracted out of their reach, and renamed.
+    pub(super) fn unpack_privately(&self, directory: &Path) -> io::Result<()> {
+        let tops = if self.kind == Kind::Scratch {
+            SCRATCH
+        } else {
+            RUNTIME
+        };
+        for top in tops.map(Path::new) {
+            let private = tempfile::Builder::new()
+                .prefix(".pmig-")
+                .permissions(fs::Permissions::from_mode(0o700))
+                .tempdir_in(top)?;
+            let mut tar = Command::new("tar");
+            let others = tops.iter().filter(|other| !top.starts_with(other));
+            tar.arg("--anchored")
+                .args(others.map(|other| format!("--exclude={}", &other[1..])));
+            tar.arg("--directory").arg(private.path());
+            self.extract(directory, tar)?;
+            for new in stored::entries(&private.path().join(top.strip_prefix("/").unwrap_or(top)))?
+            {
+                let to = top.join(new.file_name().unwrap_or_default());
+                // What this host has in `/tmp` may be somebody's work.
+                if self.kind == Kind::Scratch && fs::remove_dir(&to).is_err() {
+                    merge::set_aside(&to).unless_gone()?;
+                }
+                match rustix::fs::renameat_with(CWD, &new, CWD, &to, RenameFlags::EXCHANGE) {
+                    Err(rustix::io::Errno::NOENT) => fs::rename(&new, &to)?,
+                    exchanged => exchanged?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn extract(&self, directory: &Path, mut tar: Command) -> io::Result<()> {
+        let path = self.path(directory);
         let mut file = File::open(&path)?;
         if checksum(&mut file)? != self.crc32c {
             return Err(io::Error::new(

@@ -4,6 +4,9 @@
 //!
 //! [`record`] is written first, and from then on every boot ends in [`boot::finish`], which starts what has not been restored
 //! and needs neither the agent nor the module.
+//!
+//! Through a spare, the saved work is restored by the boot of a twin ([`pmig_twin`]), and comes back the same way. `calls.rs` says
+//! who owns it at each step.
 
 // Each paragraph is a floor, which imports only from those before it.
 mod files;
@@ -12,7 +15,18 @@ pub mod outcome;
 mod members;
 pub mod record;
 
-pub mod boot;
+pub mod away;
+mod calls;
+mod server;
 
+pub mod boot;
+mod rounds;
+
+mod recall;
 pub(crate) mod resume;
 pub mod save;
+pub(crate) mod spare;
+
+mod departure;
+
+pub(crate) mod requests;

@@ -87,6 +87,9 @@ pub struct Outcome {
     pub faults: Vec<String>,
     /// The directory that has the archives of those, and the checkpoints of lost jobs.
     pub remains: Option<PathBuf>,
+    /// This host's versions of the files that a twin's have replaced.
+    #[serde(default)]
+    pub set_aside: Vec<PathBuf>,
     /// From their freeze to their thaw.
     pub pause_ms: u64,
     /// Why the host has not rebooted, if no client was left to be told.
@@ -104,6 +107,17 @@ impl Outcome {
     /// Returns whether nothing is lost.
     pub fn is_whole(&self) -> bool {
         self.lost.is_empty() && self.missing_files.is_empty() && self.faults.is_empty()
+    }
+
+    /// Returns why the first workload is lost.
+    pub(super) fn first_cause(&self) -> String {
+        let lost = self
+            .lost
+            .iter()
+            .map(|lost| format!("{}: {}", lost.name, lost.cause));
+        lost.chain(self.missing_files.iter().cloned())
+            .next()
+            .unwrap_or_default()
     }
 
     pub(super) fn add_fault(&mut self, fault: String) {
@@ -181,6 +195,13 @@ impl fmt::Display for Outcome {
         }
         for fault in &self.faults {
             writeln!(out, "{fault}")?;
+        }
+        for path in &self.set_aside {
+            writeln!(
+                out,
+                "This host's version of a file is now {}",
+                path.display()
+            )?;
         }
         for cause in &self.missing_files {
             let archives = self

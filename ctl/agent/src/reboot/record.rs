@@ -40,6 +40,14 @@ pub(super) fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)
 }
 
+/// Returns an address as the module takes it.
+pub(super) fn mapped(address: IpAddr) -> [u8; 16] {
+    match address {
+        IpAddr::V4(own) => own.to_ipv6_mapped().octets(),
+        IpAddr::V6(own) => own.octets(),
+    }
+}
+
 /// Renames one of its files durably, which needs no free space.
 pub(super) fn rename(from: &str, to: &str) -> io::Result<()> {
     fs::rename(path(from), path(to))?;
@@ -156,6 +164,12 @@ pub(super) struct Commit {
     pub(super) ports: Vec<(Option<IpAddr>, Ports)>,
     /// After this PID come many that it does not have.
     pub(super) last_pid: u32,
+    /// Likewise, and far from those that a twin takes.
+    #[serde(default)]
+    pub(super) last_pid_at_home: u32,
+    /// Its processes.
+    #[serde(default)]
+    pub(super) pids: BTreeSet<u32>,
     pub(super) archives: Vec<Archive>,
     /// The entries of `/run` that each workload uses.
     pub(super) runtime: Claims,

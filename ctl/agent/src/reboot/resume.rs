@@ -38,6 +38,7 @@ use pmig_runtime::systemd::login;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
+use pmig_twin::inside;
 use pmig_wire::inet::OUTSIDE;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -59,6 +60,11 @@ struct Resume<'a> {
 
 fn start_manager(uid: u32) -> io::Result<()> {
     await_start(&format!("user@{uid}.service"))
+}
+
+/// Returns whether this is a twin that cannot keep all the work, which its server still can.
+fn is_declined(outcome: &Outcome) -> Result<bool, Failure> {
+    Ok(!outcome.is_whole() && inside::is_on_trial().map_err(system_error("the twin"))?)
 }
 
 /// Verifies the checkpoint of `member`, and waits for what it needs of the boot.
@@ -191,6 +197,9 @@ impl Resume<'_> {
         let mut running = Vec::new();
         while !members.is_empty() {
             cancel.check()?;
+            if is_declined(outcome)? {
+                return Ok(());
+            }
             remnant::keep_links(&mut Vec::from_iter(
                 members.iter_mut().map(|(_, saved)| &mut saved.tree),
             ));
@@ -206,6 +215,9 @@ impl Resume<'_> {
                     }
                 }
             }
+        }
+        if is_declined(outcome)? {
+            return Ok(());
         }
         let frozen_at = running
             .iter()

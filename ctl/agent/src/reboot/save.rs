@@ -12,7 +12,6 @@ use crate::api::reboot::Ending;
 use crate::api::reboot::RebootPlan;
 use crate::api::reboot::RebootRequest;
 use crate::api::reboot::Work;
-use crate::api::Reply;
 use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::save::Membership;
@@ -25,12 +24,14 @@ use crate::migrate::group::Group;
 use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Observer;
 use crate::plan::Plan;
+use crate::reboot::away::Away;
+use crate::reboot::away::Stage;
+use crate::reboot::away::RETURN_UNIT;
 use crate::reboot::boot;
 use crate::reboot::files;
 use crate::reboot::members;
 use crate::reboot::members::Member;
 use crate::reboot::outcome;
-use crate::reboot::outcome::Outcome;
 use crate::reboot::record;
 use crate::reboot::record::Commit;
 use crate::reboot::record::Kept;
@@ -38,22 +39,22 @@ use crate::reboot::record::Record;
 use crate::reboot::record::COMMITTED;
 use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::DRAFT;
+use crate::reboot::record::TRIED;
+use crate::risks;
 use crate::shared::checkpoints::Stop;
 use crate::shared::folder::Folder;
-use crate::watch::watched;
-use nix::sys::socket::getsockopt;
-use nix::sys::socket::sockopt::PeerCredentials;
 use nix::sys::statvfs::statvfs;
 use pmig_host::stored_process::Process;
 use pmig_image::tree::Tree;
 use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
-use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
 use pmig_resources::inet::in_place;
 use pmig_runtime::systemd::boot::require_no_inhibitor;
+use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_sys::atomic_file::sync_directory;
@@ -62,11 +63,11 @@ use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
-use pmig_sys::kexec;
 use pmig_sys::procfs;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
+use pmig_twin::inside;
 use std::collections::BTreeSet;
 use std::fs;
 use std::fs::DirBuilder;
@@ -76,15 +77,14 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// How long a client that is a part of the work may take to exit.
-const EXIT_LIMIT: Duration = Duration::from_secs(60);
-/// For how long after that a failure is tried again.
+/// For how long a failure to save the work is tried again, since a process of it may have been about to end.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
+/// How often the work is listed, if some of it ends or begins meanwhile.
+pub const ATTEMPTS: usize = 5;
 
 /// What the members share.
 struct Shared<'a> {
@@ -195,20 +195,21 @@ impl<'a> Shared<'a> {
     /// Makes all that the frozen work has written durable, and sets the guard.
     fn draft_commit(&self) -> Result<(), Failure> {
         let trees = lock(&self.frozen);
-        let pids = trees
-            .iter()
-            .flat_map(|tree| &tree.processes)
-            .map(|image| image.host_pid());
+        let processes = trees.iter().flat_map(|tree| &tree.processes);
+        let pids = BTreeSet::from_iter(processes.map(|image| image.host_pid()));
         let write = || {
             let most = procfs::read_to_string(procfs::path::sysctl("kernel/pid_max"))?
                 .trim()
                 .parse()
                 .map_err(io::Error::other)?;
             let (archives, runtime) = files::archive(&trees, Path::new(DIRECTORY))?;
+            let [last_pid, last_pid_at_home] = before_free_pids(pids.clone(), most);
             let commit = Commit {
                 addresses: self.addresses.clone(),
                 ports: in_place::ports_by_address(&trees),
-                last_pid: before_free_pids(pids.collect(), most),
+                last_pid,
+                last_pid_at_home,
+                pids,
                 archives,
                 runtime,
             };
@@ -216,16 +217,18 @@ impl<'a> Shared<'a> {
             nix::unistd::sync();
             self.draft()?.sync_all().map(|()| commit)
         };
-        Ok(boot::guard(&write().map_err(unwritable)?)?)
+        boot::guard(&write().map_err(unwritable)?).map_err(system_error("the guard"))
     }
 }
 
-/// Returns a PID in the longest run that lacks `pids`. It is past the threads that follow the first of that run.
-fn before_free_pids(mut pids: BTreeSet<u32>, pid_max: u32) -> u32 {
+/// Returns two PIDs in the longest run that lacks `pids`. They are past the threads that follow the first of that run.
+fn before_free_pids(mut pids: BTreeSet<u32>, pid_max: u32) -> [u32; 2] {
     pids.extend([0, pid_max]);
     let runs = pids.iter().zip(pids.iter().skip(1));
     runs.max_by_key(|(from, to)| *to - *from)
-        .map_or(0, |(from, to)| from + (to - from) / 4)
+        .map_or([0; 2], |(from, to)| {
+            [2, 5].map(|eighths| from + (to - from) * eighths / 8)
+        })
 }
 
 impl Membership for Part<'_> {
@@ -296,7 +299,15 @@ fn busy() -> Failure {
     )
 }
 
-fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<RebootPlan, Failure> {
+/// Fails if another reboot has not ended.
+pub(super) fn require_none() -> Result<(), Failure> {
+    if let Some(away) = Away::read().map_err(unwritable)? {
+        let text = format!(
+            "the work has not come back from {}: run `pmigctl reboot --recall`",
+            away.spare
+        );
+        return Err(Failure::new(FailureCode::Busy, text));
+    }
     if Path::new(DIRECTORY).try_exists().map_err(unwritable)? {
         return Err(busy());
     }
@@ -305,14 +316,32 @@ fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<Reboo
         return Err(Failure::new(FailureCode::Busy, text));
     }
     // The module of an earlier release has no guard.
-    Netlink.open()?.lift_guard()?;
+    if !inside::is_twin() {
+        Netlink.open()?.lift_guard()?;
+    }
+    Ok(())
+}
+
+/// Runs the checks. `facts` are those of the host that restores the work, if that is another.
+pub(super) fn plan(
+    agent: &Agent,
+    request: &RebootRequest,
+    facts: Option<&[u8]>,
+    cancel: &Cancel,
+) -> Result<RebootPlan, Failure> {
+    require_none()?;
     let shared = Shared::new(agent, request, cancel)?;
     let check = |(index, work): (usize, &Work)| {
         cancel.check()?;
         let member = Member::of(work, &request.work)?;
-        Ok(shared
-            .with_save(index, &member, cancel, |save| save.check())?
-            .memory_bytes)
+        let survey = shared.with_save(index, &member, cancel, |save| save.check())?;
+        let found = facts.map(|facts| agent.machine.fit(facts, &survey.records));
+        let mut obstacles = found.transpose()?.unwrap_or_default();
+        risks::enforce(&mut obstacles, Some(&request.accepted), &[]);
+        match obstacles.iter().any(ObstacleReport::refuses) {
+            true => Err(Failure::not_movable(obstacles)),
+            false => Ok(survey.memory_bytes),
+        }
     };
     let state = Path::new(DIRECTORY).parent().unwrap_or(Path::new("/"));
     let room = statvfs(request.directory.as_deref().unwrap_or(state))
@@ -321,6 +350,7 @@ fn plan(agent: &Agent, request: &RebootRequest, cancel: &Cancel) -> Result<Reboo
         members: request.work.iter().enumerate().map(check).collect(),
         file_bytes: files::bytes().map_err(system_error("the files in /tmp"))?,
         free_bytes: room.blocks_free() * room.fragment_size(),
+        twin: None,
     })
 }
 
@@ -355,7 +385,7 @@ fn save(
     }
 }
 
-fn run(
+pub(super) fn run(
     agent: &Agent,
     request: &RebootRequest,
     ending: Ending,
@@ -411,11 +441,41 @@ fn run(
     }
 }
 
-fn end(ending: Ending) -> io::Result<()> {
+/// Like [`run`] for the work as it is now, and not as `request` lists it. That has to pass the `checks` first.
+pub(super) fn run_current(
+    agent: &Agent,
+    (request, ending): (&RebootRequest, Ending),
+    checks: impl Fn(&RebootRequest) -> Result<RebootPlan, Failure>,
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
+    let attempt = || {
+        let mut request = request.clone();
+        request.work =
+            (agent.options.list_work)(&request).map_err(system_error("listing the work"))?;
+        for (result, work) in checks(&request)?.members.into_iter().zip(&request.work) {
+            result.map_err(|failure| failure.of_member(&work.name))?;
+        }
+        run(agent, &request, ending, cancel, observer)
+    };
+    let deadline = Deadline::after(SETTLE_LIMIT);
+    // However long an attempt takes, work that has begun or ended meanwhile gets another.
+    for count in 1.. {
+        let Err(failure) = attempt() else { break };
+        let has_changed = [FailureCode::Busy, FailureCode::NoSuchProcess].contains(&failure.code);
+        cancel.check()?;
+        if !(deadline.pause(Duration::from_secs(1)) || has_changed && count < ATTEMPTS) {
+            return Err(failure);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn end(ending: Ending) -> io::Result<()> {
     let verb = match ending {
         Ending::Reboot => "reboot",
         Ending::Kexec => "kexec",
-        Ending::Shutdown => return Ok(()),
+        Ending::Shutdown | Ending::Stay => return Ok(()),
     };
     // The work has been frozen or killed, so it is too late for inhibitors.
     command::run(&["systemctl", verb, "--check-inhibitors=no"]).map(drop)
@@ -437,7 +497,17 @@ fn carry_on(record: &Record) -> io::Result<bool> {
 }
 
 /// Completes or undoes a reboot that the previous agent of this boot has begun. Its frozen processes must have been recovered.
-pub fn recover() -> io::Result<()> {
+pub fn recover(cordon: &Cordon) -> io::Result<()> {
+    if let Some(away) = Away::read()? {
+        cordon.set()?;
+        // Work that has arrived in the twin stays there until the next boot.
+        if away.stage != Stage::Away || !away.has_arrived {
+            fence::queue_start(RETURN_UNIT)?;
+        }
+        if away.stage != Stage::Home || is_committed()? || record::path(TRIED).try_exists()? {
+            return Ok(());
+        }
+    }
     match Record::read()? {
         Some(record) if record.agent.is_of_this_boot()? => carry_on(&record).map(drop),
         Some(_) => Ok(()),
@@ -453,94 +523,14 @@ pub fn is_committed() -> io::Result<bool> {
     record::path(COMMITTED).try_exists()
 }
 
-/// Serves a request whose client waits.
-pub(crate) fn serve(
-    agent: &Agent,
-    request: &RebootRequest,
-    stream: &UnixStream,
-) -> Result<Reply, Failure> {
-    watched(stream, None, |cancel, observer| match request.ending {
-        Some(ending) => run(agent, request, ending, cancel, observer).map(|()| Reply::Done),
-        None => plan(agent, request, cancel).map(Reply::Planned),
-    })
-}
-
-/// Serves a request whose client is a part of the work. A failure goes to `pmigctl status` and to all terminals.
-pub(crate) fn detached(
-    agent: &Agent,
-    request: &RebootRequest,
-    stream: &mut UnixStream,
-) -> Result<(), Failure> {
-    let client = getsockopt(stream, PeerCredentials)
-        .map_err(io::Error::from)
-        .and_then(|peer| Process::of(peer.pid() as u32));
-    let client = client.map_err(system_error("the client"))?;
-    write_body(stream, &Reply::Done)?;
-    // And its parent has reaped it.
-    Deadline::after(EXIT_LIMIT).wait_until(Duration::from_millis(50), || {
-        matches!(client.find(), Ok(None))
-    });
-    let (cancel, ending) = (Cancel::new(), request.ending.unwrap_or(Ending::Reboot));
-    let cordon = Some(&agent.options.cordon).filter(|cordon| !cordon.is_set());
-    cordon
-        .map_or(Ok(()), Cordon::set)
-        .map_err(system_error("the cordon"))?;
-    let attempt = || {
-        let mut request = RebootRequest {
-            caller: std::process::id(),
-            ..request.clone()
-        };
-        request.work =
-            (agent.options.list_work)(&request).map_err(system_error("listing the work"))?;
-        for (result, work) in plan(agent, &request, &cancel)?
-            .members
-            .into_iter()
-            .zip(&request.work)
-        {
-            result.map_err(|failure| failure.of_member(&work.name))?;
-        }
-        run(agent, &request, ending, &cancel, &|_| {})
-    };
-    // The script that has called it may be about to end too.
-    let deadline = Deadline::after(SETTLE_LIMIT);
-    let failure = loop {
-        match attempt() {
-            Ok(()) => return Ok(()),
-            Err(_) if deadline.pause(Duration::from_secs(1)) => {}
-            Err(failure) => break failure,
-        }
-    };
-    let refusal = Some(outcome::cause_of(&failure));
-    tracing::error!(refusal, "this host does not reboot");
-    let told = Outcome {
-        refusal,
-        ..Outcome::default()
-    }
-    .publish();
-    cordon
-        .map_or(Ok(false), Cordon::lift)
-        .map_err(system_error("the cordon"))?;
-    if ending == Ending::Kexec {
-        kexec::unload().map_err(system_error("the kernel that was loaded for kexec"))?;
-    }
-    let told = told.and_then(|()| {
-        command::run(&[
-            "wall",
-            "pmig: this host does not reboot; `pmigctl status` says why.",
-        ])
-    });
-    told.map(drop)
-        .map_err(system_error("the outcome of the reboot"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_next_boot_counts_its_pids_in_the_longest_gap() {
-        assert_eq!(before_free_pids([300, 900].into(), 4900), 1900);
-        assert_eq!(before_free_pids([4000, 4800].into(), 4900), 1000);
-        assert_eq!(before_free_pids([100, 4100].into(), 4900), 1100);
+        assert_eq!(before_free_pids([300, 900].into(), 4900), [1900, 3400]);
+        assert_eq!(before_free_pids([4000, 4800].into(), 4900), [1000, 2500]);
+        assert_eq!(before_free_pids([100, 4100].into(), 4900), [1100, 2600]);
     }
 }

@@ -156,8 +156,12 @@ impl Tree {
 
     pub(super) fn is_excluded(&self, parent: NodeId, name: &[u8]) -> bool {
         let mut excluded = self.header.excluded.iter().map(|path| inode::split(path));
-        excluded
-            .any(|(directory, last)| last == name && self.model.resolve(directory) == Some(parent))
+        let is_unwanted =
+            |wanted: &HashSet<_>| !wanted.contains(&inode::join(&self.model.path(parent), name));
+        self.wanted.as_ref().is_some_and(is_unwanted)
+            || excluded.any(|(directory, last)| {
+                last == name && self.model.resolve(directory) == Some(parent)
+            })
     }
 
     /// The rename of a directory moves entries to and from excluded paths, without an event for them.

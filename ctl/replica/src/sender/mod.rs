@@ -49,6 +49,8 @@ pub struct Sender<'a> {
     watcher: SharedWatcher,
     pub(crate) tracer: Polled<Tracer>,
     has_ended: bool,
+    /// Whether the last round fails if writers are left.
+    is_strict: bool,
 }
 
 impl<'a> Sender<'a> {
@@ -66,6 +68,7 @@ impl<'a> Sender<'a> {
             watcher: Watcher::start(Writers::All).map_err(Error::Stream)?,
             tracer: Tracer::start().map_err(Error::Stream)?,
             has_ended: false,
+            is_strict: true,
         };
         sender
             .handshake(sources)
@@ -87,6 +90,22 @@ impl<'a> Sender<'a> {
     /// an overlay, except by a [`Source::upper_layer`].
     pub fn last_round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
         self.run(open_files, true)
+    }
+
+    /// Completes the replicas of all that has been written and closed before. What others write meanwhile may be incomplete.
+    pub fn final_round(&mut self) -> Result<Round> {
+        self.is_strict = false;
+        self.run(&[], true)
+    }
+
+    /// Adds a relative `path` to the tree at `index`, if that is [`Source::only_wanted`].
+    pub fn want(&mut self, index: usize, mut path: &[u8]) {
+        if let Some(wanted) = &mut self.trees[index].wanted {
+            // The next pass looks again at each entry that it has left out.
+            while !path.is_empty() && wanted.insert(path.to_vec()) {
+                path = inode::split(path).0;
+            }
+        }
     }
 
     /// Fails if a process that is not frozen has changed a tree since the last round. Call it just before the commit.
@@ -189,7 +208,7 @@ impl<'a> Sender<'a> {
     /// Repeats passes until nothing differs, and ends the last round.
     fn settle(&mut self) -> Result<()> {
         let mut passes = 1;
-        while let Some(path) = self.pass()? {
+        while let Some(path) = self.pass()?.filter(|_| self.is_strict) {
             passes += 1;
             if passes > MAX_PASSES {
                 return Err(Error::NotFrozen(path));
@@ -197,6 +216,7 @@ impl<'a> Sender<'a> {
         }
         self.trees
             .iter()
+            .filter(|tree| tree.wanted.is_none())
             .try_for_each(|tree| tree.send_locks(&mut self.session))?;
         self.session.call(&Request::End { is_last: true })
     }

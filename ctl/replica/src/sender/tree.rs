@@ -24,6 +24,7 @@ use pmig_sys::id_map::IdMap;
 use rustix::fs::IFlags;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -43,6 +44,7 @@ pub struct Source {
     only_entry: Option<Vec<u8>>,
     is_upper_layer: bool,
     ids: IdMap,
+    wanted: Option<HashSet<Vec<u8>>>,
 }
 
 impl Source {
@@ -62,6 +64,7 @@ impl Source {
             only_entry: None,
             is_upper_layer: false,
             ids: IdMap::default(),
+            wanted: None,
         }
     }
 
@@ -81,6 +84,13 @@ impl Source {
     #[must_use]
     pub fn upper_layer(mut self) -> Self {
         self.is_upper_layer = true;
+        self
+    }
+
+    /// Replicates only the paths that [`Sender::want`](crate::Sender::want) names. They get no chattr flags that prevent a rename.
+    #[must_use]
+    pub fn only_wanted(mut self) -> Self {
+        self.wanted = Some(HashSet::new());
         self
     }
 
@@ -110,6 +120,8 @@ pub(super) struct Tree {
     pub(super) header: TreeHeader,
     /// The name of a single file. The root is then its parent, of which nothing else is replicated.
     pub(super) only_entry: Option<Vec<u8>>,
+    /// If not all paths are replicated: those that are, with their ancestors.
+    pub(super) wanted: Option<HashSet<Vec<u8>>>,
     pub(super) root: Inode,
     pub(super) model: Model,
     pub(super) watcher: SharedWatcher,
@@ -142,6 +154,7 @@ impl Tree {
                 index,
                 header: source.header,
                 only_entry: source.only_entry,
+                wanted: source.wanted,
                 root: root.lookup(b"")?,
                 model: Model::new(),
                 watcher,

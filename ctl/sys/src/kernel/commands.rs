@@ -425,10 +425,18 @@ pub trait Kernel: Send + fmt::Debug {
         self.netlink()?.execute(request)
     }
 
-    /// Drops the packets of `ports` at `addresses` too, until [`Self::lift_guard`].
-    fn guard(&mut self, addresses: &[[u8; 16]], ports: &Ports) -> Result<(), KernelError> {
-        let request =
+    /// Drops the packets of `ports` at `addresses` too, until [`Self::lift_guard`]. That delivers the latest, unless it `discards`.
+    fn guard(
+        &mut self,
+        addresses: &[[u8; 16]],
+        ports: &Ports,
+        discards: bool,
+    ) -> Result<(), KernelError> {
+        let mut request =
             Request::new(Command::Guard).attribute(Attribute::Addresses, addresses.concat());
+        if discards {
+            request = request.attribute(Attribute::Discard, Vec::new());
+        }
         self.netlink()?
             .execute(request.attribute(Attribute::Ports, ports.bitmap()))
     }

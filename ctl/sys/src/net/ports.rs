@@ -21,6 +21,11 @@ impl Ports {
         if is_tcp { &mut self.tcp } else { &mut self.udp }.insert(port);
     }
 
+    /// Returns those of both protocols.
+    pub fn numbers(&self) -> impl Iterator<Item = u16> + '_ {
+        self.tcp.union(&self.udp).copied()
+    }
+
     /// Returns them as the module takes them.
     pub(crate) fn bitmap(&self) -> Vec<u8> {
         let mut bitmap = vec![0; PORTS_BYTES];

@@ -25,6 +25,15 @@ obstacles! {
     ACCOUNT_MISSING, Risk, Destination, "T17", "account-missing",
         "the destination lacks an account of the workload: {object}",
         "create it there with that command";
+    TWIN_LACKS, Risk, Source, "T20", "twin-lacks",
+        "the twin would lack {object}",
+        "reboot in place, without --via";
+    TWIN_ACCOUNT, Risk, Destination, "T17", "twin-account",
+        "a user of the spare has the UID of another account of the work, and could signal its processes and read its files: {object}",
+        "give that user another UID with pmig-renumber, or choose another spare";
+    TWIN_CONFLICT, Refusal, Both, "F2", "twin-conflict",
+        "{object} has been changed both here and in the twin",
+        "choose with `pmigctl reboot --recall --prefer twin`, which keeps this host's beside it, or with `--prefer home`";
     USER_LOCKED, Refusal, Destination, "O18", "user-locked",
         "the destination does not let the user log in: {object}",
         "ask its administrator";

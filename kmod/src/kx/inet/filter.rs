@@ -90,6 +90,8 @@ pub(super) struct Filter {
     pub(super) is_total: Atomic<bool>,
     /// Another host may have the addresses: ARP and neighbour discovery for them are dropped too.
     pub(super) is_given: Atomic<bool>,
+    /// Another host gets the same packets, so none is queued.
+    pub(super) discards: Atomic<bool>,
     /// All packets pass.
     pub(super) is_over: Atomic<bool>,
     #[pin]
@@ -159,7 +161,7 @@ impl Filter {
             || (self.queued_bytes.load(Relaxed) < MAX_SEGMENT_BYTES && !skb.is_lro());
         if !self.is_total.load(Relaxed) && segment != Segment::Syn {
             Verdict::Accept
-        } else if is_incoming && may_queue && !is_discovery {
+        } else if is_incoming && may_queue && !is_discovery && !self.discards.load(Relaxed) {
             Verdict::Queue
         } else {
             Verdict::Discard
@@ -408,6 +410,7 @@ impl Registration {
             ports,
             is_total: Atomic::new(false),
             is_given: Atomic::new(false),
+            discards: Atomic::new(false),
             is_over: Atomic::new(false),
             queue <- queue,
             queued_bytes: Atomic::new(0),

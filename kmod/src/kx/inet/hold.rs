@@ -56,6 +56,11 @@ impl Hold {
         &self.hooks.filter
     }
 
+    /// Queues no packets from now on.
+    pub(crate) fn discard(&self) {
+        self.filter().discards.store(true, Relaxed);
+    }
+
     /// Starts blocking all packets.
     pub(crate) fn block_all(&mut self) {
         self.since.get_or_insert_with(time::monotonic);

@@ -93,7 +93,7 @@ fn policy_of(attribute: u16) -> (u32, u16) {
         {
             (BINARY, u16::MAX)
         }
-        x if x == Attribute::Last as u16 => (sys::NLA_FLAG, 0),
+        x if x == Attribute::Last as u16 || x == Attribute::Discard as u16 => (sys::NLA_FLAG, 0),
         x if x == Attribute::Pages as u16
             || x == Attribute::ZeroPages as u16
             || x == Attribute::Bytes as u16

@@ -48,7 +48,7 @@ fn workloads(agent: &Agent) -> Result<Workloads, Failure> {
         .ok_or_else(missing)
 }
 
-fn replication_failure(error: Error) -> Failure {
+pub(crate) fn replication_failure(error: Error) -> Failure {
     let code = match error {
         Error::Stream(_) => FailureCode::LinkLost,
         Error::Version | Error::Protocol(_) => FailureCode::ProtocolError,

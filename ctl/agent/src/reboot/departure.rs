@@ -1,0 +1,419 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The server's side of the way out: replicates its files, saves its work, and hands both to the twin.
+
+use crate::agent::Agent;
+use crate::api::reboot::Ending;
+use crate::api::reboot::RebootPlan;
+use crate::api::reboot::RebootRequest;
+use crate::api::reboot::TwinPlan;
+use crate::api::reboot::Via;
+use crate::clock::realtime_ns;
+use crate::host::common::members;
+use crate::migrate::data::replication_failure;
+use crate::migrate::group::Group;
+use crate::migrate::phases::Observer;
+use crate::reboot::away::Away;
+use crate::reboot::away::Stage;
+use crate::reboot::away::BOUNCE_UNIT;
+use crate::reboot::away::RETURN_UNIT;
+use crate::reboot::calls;
+use crate::reboot::calls::failed;
+use crate::reboot::calls::Call;
+use crate::reboot::calls::Checked;
+use crate::reboot::calls::Fate;
+use crate::reboot::outcome::Outcome;
+use crate::reboot::recall;
+use crate::reboot::record;
+use crate::reboot::record::Commit;
+use crate::reboot::record::Kept;
+use crate::reboot::record::Record;
+use crate::reboot::record::COMMITTED;
+use crate::reboot::rounds;
+use crate::reboot::save;
+use crate::reboot::server::running_work;
+use crate::reboot::server::Description;
+use crate::risks;
+use nix::unistd::User;
+use pmig_core::obstacle::surroundings::TWIN_LACKS;
+use pmig_host::found::Found;
+use pmig_host::process::ProcessFacts;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::address::DEFAULT_PORT;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Owner;
+use pmig_proto::Progress;
+use pmig_proto::Role;
+use pmig_replica::Control;
+use pmig_replica::Sender;
+use pmig_resources::data::open_files;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::manager::Manager;
+use pmig_sys::command;
+use pmig_sys::deadline::Deadline;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::stored::Stored;
+use pmig_twin::file_systems::Tree;
+use pmig_twin::host_ports::HostPorts;
+use pmig_twin::links::Link;
+use pmig_twin::merge::Merge;
+use pmig_twin::store::Server;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the killed work may take to close its files.
+const EXIT_LIMIT: Duration = Duration::from_secs(120);
+
+fn address_of(via: &Via) -> Result<PeerAddress, Failure> {
+    let unknown = |text: String| Failure::new(FailureCode::UnknownHost, text);
+    match PeerAddress::parse(&via.spare, DEFAULT_PORT) {
+        Ok(address) if address.is_by_ssh() => Err(unknown(
+            "a spare must be a member of the cluster: see `pmigctl trust`".into(),
+        )),
+        address => address.map_err(|error| unknown(error.to_string())),
+    }
+}
+
+/// Returns the processes of the work that has not ended meanwhile.
+fn processes(request: &RebootRequest) -> Vec<u32> {
+    request
+        .work
+        .iter()
+        .flat_map(|work| members(&work.target).unwrap_or_default())
+        .collect()
+}
+
+/// Asks the spare, and drops from `own` the links that it does not share.
+fn check(
+    agent: &Agent,
+    request: &RebootRequest,
+    via: &Via,
+    own: &mut Description,
+) -> Result<Checked, Failure> {
+    let mut uids = BTreeSet::new();
+    for pid in processes(request) {
+        uids.extend(
+            ProcessFacts::read(pid)
+                .map_err(failed)?
+                .map(|process| process.uid),
+        );
+    }
+    let account = |uid: u32| Ok((uid, User::from_uid(uid.into())?.map(|user| user.name)));
+    let accounts = uids
+        .into_iter()
+        .map(account)
+        .collect::<io::Result<_>>()
+        .map_err(failed)?;
+    let mut checked: Checked = calls::ask(
+        agent,
+        &address_of(via)?,
+        &Call::Check(own.server.clone(), accounts),
+    )?;
+    own.server
+        .links
+        .retain(|link| !checked.unshared.contains(&link.name));
+    if own.server.links.is_empty() {
+        let text = format!(
+            "{} cannot take over this host's addresses: choose a spare in the same IPv4 subnet, on a network that allows it a second \
+             Ethernet address",
+            via.spare
+        );
+        return Err(Failure::new(FailureCode::NotMovable, text));
+    }
+    let unshared = checked
+        .unshared
+        .iter()
+        .map(|name| format!("the addresses of {name}, a network that the spare is not on"));
+    let lacking = own.lacking.iter().cloned().chain(unshared);
+    checked
+        .obstacles
+        .extend(lacking.map(|object| Found::new(&TWIN_LACKS, object).report()));
+    checked
+        .obstacles
+        .extend(agent.machine.compare(&checked.facts, Role::Source)?);
+    risks::enforce(&mut checked.obstacles, Some(&request.accepted), &[]);
+    checked.obstacles.retain(ObstacleReport::refuses);
+    match checked.obstacles.is_empty() {
+        true => Ok(checked),
+        false => Err(Failure {
+            message: format!("{} cannot run a twin of this host", via.spare),
+            ..Failure::not_movable(checked.obstacles)
+        }),
+    }
+}
+
+/// Runs the checks of a reboot through a spare.
+pub(super) fn plan(
+    agent: &Agent,
+    request: &RebootRequest,
+    via: &Via,
+    cancel: &Cancel,
+) -> Result<RebootPlan, Failure> {
+    save::require_none()?;
+    let mut own = Description::of_host(via).map_err(failed)?;
+    let Checked {
+        facts, free_bytes, ..
+    } = check(agent, request, via, &mut own)?;
+    let trees = own.server.file_systems.trees.iter();
+    let bytes = trees
+        .map(Tree::used_bytes)
+        .sum::<io::Result<_>>()
+        .map_err(failed)?;
+    Ok(RebootPlan {
+        twin: Some(TwinPlan { bytes, free_bytes }),
+        ..save::plan(agent, request, Some(&facts), cancel)?
+    })
+}
+
+/// Moves the work into a twin, and then carries out `ending`. After a failure it runs here, unless the failure says otherwise.
+pub(super) fn run(
+    agent: &Agent,
+    request: &RebootRequest,
+    (via, ending): (&Via, Ending),
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
+    let _turn = recall::turn()?;
+    save::require_none()?;
+    // It may still wait for its next attempt at an earlier trip.
+    Manager::System.stop(RETURN_UNIT).map_err(failed)?;
+    let mut own = Description::of_host(via).map_err(failed)?;
+    check(agent, request, via, &mut own)?;
+    let (trip, address) = (Group::new(Vec::new()).new_id()?, address_of(via)?);
+    let mut connection = calls::open(
+        agent,
+        &address,
+        &Call::Copy(trip, own.server.clone(), agent.port()),
+    )?;
+    calls::receive::<()>(connection.as_mut())?;
+    let mut away = Away {
+        trip,
+        spare: via.spare.clone(),
+        address: PeerAddress {
+            host: connection.peer(),
+            ..address
+        }
+        .to_string(),
+        stage: Stage::Home,
+        departed_ns: 0,
+        server: own.server,
+        paused: Vec::new(),
+        accepted: request.accepted.clone(),
+        keeps_twin: via.keeps_twin,
+        has_arrived: false,
+        has_restarted: false,
+    };
+    let copied = copy(
+        agent,
+        (request, via),
+        &mut away,
+        connection.as_mut(),
+        (cancel, observer),
+    );
+    drop(connection);
+    match copied.and_then(|()| hand_over(agent, &mut away)) {
+        Ok(outcome) => outcome
+            .write()
+            .and_then(|()| save::end(ending))
+            .map_err(failed),
+        Err(failure) if away.stage != Stage::Home => {
+            fence::queue_start(RETURN_UNIT).map_err(failed)?;
+            let text = format!(
+                "{failure}; the work may be on {}, and {RETURN_UNIT} brings it back",
+                via.spare
+            );
+            Err(Failure {
+                message: text,
+                ..failure.owned_by(Owner::Unknown)
+            })
+        }
+        Err(failure) if Away::read().map_err(failed)?.is_none() => Err(failure),
+        Err(failure) => {
+            let outcome = recall::resume(agent, &away, false)?;
+            let text = format!("{failure}; the work is on this host again. {outcome}");
+            Err(Failure {
+                message: text.trim_end().to_owned(),
+                member: None,
+                ..failure
+            })
+        }
+    }
+}
+
+/// Gives the spare all files, with the saved work among them.
+fn copy(
+    agent: &Agent,
+    (request, via): (&RebootRequest, &Via),
+    away: &mut Away,
+    connection: &mut dyn Connection,
+    (cancel, observer): (&Cancel, Observer<'_>),
+) -> Result<(), Failure> {
+    let trees = away.server.file_systems.trees.iter();
+    let sources = trees
+        .map(Tree::source)
+        .collect::<io::Result<_>>()
+        .map_err(failed)?;
+    let (stream, control) = (
+        connection.try_clone().map_err(failed)?,
+        Arc::<Control>::default(),
+    );
+    let guard = cancel.guard(connection).map_err(failed)?;
+    observer(Progress::Phase("copying the files".into()));
+    let mut sender =
+        Sender::start(stream, sources, control.clone()).map_err(replication_failure)?;
+    let open_files = |_: &mut Sender<'_>| open_files::of_running(&processes(request));
+    let before = rounds::around(
+        (&mut sender, &control),
+        open_files,
+        (cancel, observer),
+        || {
+            drop(guard);
+            // The copy may have taken hours.
+            let now = Description::of_host(via).map_err(failed)?;
+            if now.server.file_systems.mounts != away.server.file_systems.mounts {
+                return Err(Failure::new(
+                    FailureCode::Busy,
+                    "this host's mounts have changed during the copy: try again",
+                ));
+            }
+            let is_shared = |link: &Link| {
+                away.server
+                    .links
+                    .iter()
+                    .any(|shared| shared.name == link.name)
+            };
+            let links = now
+                .server
+                .links
+                .iter()
+                .filter(|link| is_shared(link))
+                .cloned()
+                .collect();
+            away.server = Server {
+                file_systems: away.server.file_systems.clone(),
+                links,
+                ..now.server
+            };
+            away.paused = now.paused;
+            away.advance(Stage::Home).map_err(failed)?;
+            let before = running_work().map_err(failed)?;
+            save::run_current(
+                agent,
+                (request, Ending::Stay),
+                |_| Ok(RebootPlan::default()),
+                cancel,
+                observer,
+            )
+            .map(|()| before)
+        },
+    )?;
+    stand_back(away, &before).map_err(failed)?;
+    away.departed_ns = realtime_ns();
+    let round = sender.final_round().map_err(replication_failure)?;
+    tracing::info!(?round, "the twin's files");
+    calls::send(connection, ())?;
+    // Its end takes time, in which the spare syncs.
+    drop(sender);
+    calls::receive(connection)
+}
+
+/// Stops what is left of the saved work on this host, and leaves its ports to the twin. The services `before` ran when the save began.
+fn stand_back(away: &mut Away, before: &[String]) -> io::Result<()> {
+    let missing = || io::Error::other("this host has no work: reboot it without --via");
+    let members = Record::read()?.ok_or_else(missing)?.members;
+    let commit = Commit::load(&record::path(COMMITTED))?.ok_or_else(missing)?;
+    // A store to a mapping is reported when that ends.
+    let has_exited = |pid: &u32| {
+        let threads = fs::read_dir(procfs::path::threads(*pid)).unless_gone();
+        let program = fs::read_link(procfs::path::exe(*pid)).unless_gone();
+        matches!(
+            (threads.map(|all| all.map_or(0, Iterator::count)), program),
+            (Ok(0 | 1), Ok(None))
+        )
+    };
+    if !Deadline::after(EXIT_LIMIT).wait_until(Duration::from_millis(5), || {
+        commit.pids.iter().all(has_exited)
+    }) {
+        return Err(io::Error::other("a saved process does not end"));
+    }
+    if !away.paused.is_empty() {
+        let mut stop = Command::new("systemctl");
+        command::run_within(
+            stop.args(["stop", "--"]).args(&away.paused),
+            "systemctl stop",
+            command::LONG,
+        )?;
+    }
+    let is_saved = |unit: &String| members.iter().flat_map(Kept::units).any(|own| own == unit);
+    let mut late = running_work()?.into_iter();
+    if let Some(unit) = late.find(|unit| !before.contains(unit) && !is_saved(unit)) {
+        return Err(io::Error::other(format!(
+            "{unit} has started during the save: try again"
+        )));
+    }
+    let services = members
+        .iter()
+        .filter_map(|member| member.workload.unit.clone());
+    let of_system = services.filter(|unit| matches!(Manager::of(unit), Manager::System));
+    away.server.work = of_system.chain(away.paused.iter().cloned()).collect();
+    // These have their fences already.
+    away.paused.retain(|unit| !is_saved(unit));
+    away.server.ports = HostPorts::of_host(
+        &commit
+            .ports
+            .iter()
+            .flat_map(|(_, ports)| ports.numbers())
+            .collect(),
+    )?;
+    Ok(())
+}
+
+/// Passes the point from which only the spare can say where the work is. A declined one leaves `away` at [`Stage::Home`].
+fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
+    let mut begin = || {
+        for tree in away.server.file_systems.writable() {
+            Merge::mark(tree, away.trip)?;
+        }
+        away.with_fences(|fence| fence.prepare().and_then(|()| fence.close(Fenced::Arriving)))?;
+        away.yield_ports()?;
+        away.advance(Stage::Away)?;
+        fence::queue_start(BOUNCE_UNIT)
+    };
+    begin().map_err(failed)?;
+    match calls::ask(
+        agent,
+        &recall::address_of(away)?,
+        &Call::Start(away.trip, away.server.clone()),
+    )? {
+        Fate::InTwin(outcome) => {
+            away.has_arrived = outcome.is_ok();
+            away.advance(Stage::Away).map_err(failed)?;
+            away.paused
+                .iter()
+                .try_for_each(|unit| fence::enforce(unit))
+                .map_err(failed)?;
+            outcome
+        }
+        Fate::Declined(cause) => {
+            away.advance(Stage::Home).map_err(failed)?;
+            Err(Failure::new(
+                FailureCode::RestoreFailed,
+                format!("the twin has not taken the work: {cause}"),
+            ))
+        }
+        Fate::Returned => Err(Failure::new(
+            FailureCode::ProtocolError,
+            "the spare says that the work is back",
+        )),
+    }
+}

@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Boots a twin with systemd-nspawn, and stops it.
+//!
+//! The twin shares the spare's kernel, and must start no second copy of anything. So its boot starts only what is listed here: the
+//! targets of systemd lose their other dependencies, while each unit stays enabled and can be started.
+
+use crate::file_systems::USED_BY_THE_SPARE;
+use crate::inside;
+use crate::segment;
+use crate::store::Record;
+use crate::store::Twin;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::command;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::stored;
+use pmig_sys::stored::Stored;
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+/// The program that the spare needs.
+pub const NSPAWN: &str = "/usr/bin/systemd-nspawn";
+/// The targets that any service pulls in.
+#[rustfmt::skip]
+const BOOT_TARGETS: [&str; 11] = [
+    "basic", "local-fs", "network", "network-online", "network-pre", "paths", "remote-fs", "sockets", "swap", "sysinit", "timers",
+];
+/// What they still start. If binfmt_misc were mounted, the twin's shutdown would erase the spare's rules.
+#[rustfmt::skip]
+const STARTED: [&str; 15] = [
+    "dbus.socket", "dev-hugepages.mount", "dev-mqueue.mount", "pmig-guard.service",
+    "sys-fs-fuse-connections.mount", "sys-kernel-config.mount", "sys-kernel-debug.mount", "sys-kernel-tracing.mount",
+    "systemd-journal-flush.service", "systemd-journald-dev-log.socket", "systemd-journald.service", "systemd-journald.socket",
+    "systemd-sysctl.service", "systemd-tmpfiles-setup.service", "systemd-userdbd.socket",
+];
+/// The drop-ins that keep the twin's boot from changing the spare's kernel, and from deleting files.
+const COMMANDS: [(&str, &str); 2] = [
+    (
+        "systemd-sysctl",
+        "/usr/lib/systemd/systemd-sysctl --prefix=/net",
+    ),
+    (
+        "systemd-tmpfiles-setup",
+        "systemd-tmpfiles --create --boot --prefix=/run --prefix=/tmp",
+    ),
+];
+/// Nothing runs in a twin that lacks its firewall.
+const ENTER: &str = "[Unit]
+Description=Load the server's firewall
+DefaultDependencies=no
+After=systemd-sysctl.service
+Before=pmig-guard.service sysinit.target
+FailureAction=exit-force
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/usr/sbin/pmigctl twin enter
+StandardError=journal+console
+";
+
+impl Twin {
+    fn unit(&self) -> String {
+        format!("pmig-twin@{}.service", self.name)
+    }
+
+    fn switch_unit(&self) -> String {
+        format!("pmig-twin-switch@{}.service", self.name)
+    }
+
+    /// Starts it and its switch, unless they run. Its boot goes on afterwards.
+    pub fn start(&self) -> io::Result<()> {
+        if !self.is_running()? {
+            stored::remove(&self.shared(inside::OUTCOME))?;
+        }
+        command::run(&["systemctl", "start", "--", &self.unit()]).map(drop)
+    }
+
+    /// Returns whether it runs, or is about to.
+    pub fn is_running(&self) -> io::Result<bool> {
+        let state = command::run(&[
+            "systemctl",
+            "show",
+            "--value",
+            "--property=ActiveState",
+            "--",
+            &self.unit(),
+        ])?;
+        Ok(!matches!(state.trim(), "inactive" | "failed"))
+    }
+
+    /// Returns the last lines of its console and of its switch.
+    pub fn last_words(&self) -> String {
+        let units = [self.unit(), self.switch_unit()].map(|unit| format!("--unit={unit}"));
+        let lines = command::run(&[
+            "journalctl",
+            "--output=cat",
+            "--lines=6",
+            &units[0],
+            &units[1],
+        ]);
+        lines
+            .unwrap_or_else(|error| error.to_string())
+            .trim()
+            .replace('\n', "; ")
+    }
+
+    /// Returns the path by which the spare reaches `path` in the running twin.
+    pub fn reach(&self, path: &str) -> io::Result<PathBuf> {
+        let leader = command::run(&[
+            "machinectl",
+            "show",
+            "--value",
+            "--property=Leader",
+            "--",
+            &self.name,
+        ])?;
+        Ok(format!("/proc/{}/root{path}", leader.trim()).into())
+    }
+
+    fn stop_unit(unit: &str) -> io::Result<()> {
+        let mut stop = Command::new("systemctl");
+        command::run_within(stop.args(["stop", "--", unit]), unit, command::LONG)?;
+        // It fails if systemd has already forgotten the unit.
+        let _ = command::run(&["systemctl", "reset-failed", "--", unit]);
+        Ok(())
+    }
+
+    /// Shuts it down, and archives its journal. Its switch goes on.
+    pub fn stop(&self, record: &Record) -> io::Result<()> {
+        Self::stop_unit(&self.unit())?;
+        let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let journals = self.locate(&record.server.file_systems, "/var/log/journal".as_ref());
+        for machine in stored::entries(&journals)? {
+            for file in stored::list(&machine, "journal")? {
+                let stem = file.file_stem().unwrap_or_default().to_string_lossy();
+                // journalctl reads files of that name, and journald deletes them in their time.
+                if !stem.contains('@') {
+                    fs::rename(
+                        &file,
+                        file.with_file_name(format!("{stem}@{time:016x}-{:016x}.journal~", 0)),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes it off the network, after [`Self::stop`].
+    pub fn unplug(&self) -> io::Result<()> {
+        Self::stop_unit(&self.switch_unit())?;
+        segment::remove(self)
+    }
+
+    /// Becomes systemd-nspawn for it. It returns only with an error.
+    pub fn boot(&self) -> io::Result<()> {
+        let record = self.owner()?;
+        let (server, shared) = (&record.server, self.shared(""));
+        inside::set_gate_at(&self.shared(inside::SWITCH), inside::Gate::Closed)?;
+        if !self.has_run()? {
+            fs::write(self.shared(inside::TRIAL), "")?;
+        }
+        self.write_units(&record)?;
+        server
+            .firewall
+            .store(&self.shared(inside::FIREWALL), Durability::Volatile)?;
+        fs::write(self.shared(inside::HOSTNAME), &server.hostname)?;
+        fs::write(self.shared("resolv.conf"), &server.resolver)?;
+        fs::create_dir_all(self.locate(&server.file_systems, "/var/log/journal".as_ref()))?;
+        let release = nix::sys::utsname::uname()?;
+        let modules = Path::new("/usr/lib/modules").join(release.release());
+        let mut nspawn = Command::new(NSPAWN);
+        nspawn
+            .args([
+                "--boot",
+                "--quiet",
+                "--keep-unit",
+                "--settings=no",
+                "--link-journal=no",
+                "--console=read-only",
+            ])
+            .args(["--resolv-conf=off", "--timezone=off", "--capability=all"])
+            .args(["--machine", &self.name])
+            .arg("--directory")
+            .arg(self.root_of(&server.file_systems.trees[0]))
+            .arg("--network-namespace-path")
+            .arg(segment::namespace_of(self))
+            .arg(bind(&shared, inside::DIRECTORY.as_ref(), true))
+            .arg(bind(
+                &self.shared("resolv.conf"),
+                "/etc/resolv.conf".as_ref(),
+                false,
+            ))
+            .arg(format!(
+                "--setenv=SYSTEMD_UNIT_PATH={}:",
+                inside::path("units").display()
+            ))
+            // The agent needs all that root has on a host.
+            .env("SYSTEMD_SECCOMP", "0")
+            .env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "yes");
+        for path in [
+            &modules,
+            Path::new("/dev/fuse"),
+            Path::new("/dev/userfaultfd"),
+        ] {
+            if path.try_exists()? {
+                nspawn.arg(bind(path, path, *path != modules));
+            }
+        }
+        for mount in &server.file_systems.mounts {
+            let from = self
+                .root_of(&server.file_systems.trees[mount.tree])
+                .join(&mount.part);
+            nspawn.arg(bind(&from, &mount.point, mount.is_writable));
+        }
+        for point in &server.file_systems.hidden {
+            if self.locate(&server.file_systems, point).try_exists()? {
+                nspawn.arg("--inaccessible").arg(point);
+            }
+        }
+        Err(nspawn
+            .args(["systemd.unit=pmig-twin.target", "fstab=no", "luks=no"])
+            .exec())
+    }
+
+    fn write_units(&self, Record { server, .. }: &Record) -> io::Result<()> {
+        let units = self.shared("units");
+        fs::remove_dir_all(&units).unless_gone()?;
+        let write = |name: &str, text: &str| {
+            let path = units.join(name);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::write(path, text)
+        };
+        let plumbing = server.plumbing.join(" ");
+        write(
+            "pmig-twin.target",
+            &format!(
+                "[Unit]\nDescription=Twin\nRequires=pmig-twin-enter.service basic.target\n\
+                 Wants=pmig-agent.service pmig-resume.service systemd-logind.service systemd-user-sessions.service {plumbing}\n"
+            ),
+        )?;
+        let work = format!(
+            "[Unit]\nDescription=The server's work\nWants={}\n",
+            server.work.join(" ")
+        );
+        write(inside::WORK_TARGET, &work)?;
+        write("pmig-twin-enter.service", ENTER)?;
+        for (unit, command) in COMMANDS {
+            write(
+                &format!("{unit}.service.d/twin.conf"),
+                &format!("[Service]\nExecStart=\nExecStart={command}\n"),
+            )?;
+        }
+        for name in BOOT_TARGETS
+            .iter()
+            .flat_map(|target| ["wants", "requires"].map(|kind| format!("{target}.target.{kind}")))
+        {
+            fs::create_dir(units.join(&name))?;
+            for parent in &USED_BY_THE_SPARE[..3] {
+                let links = stored::entries(
+                    &self.locate(&server.file_systems, &Path::new(parent).join(&name)),
+                )?;
+                for unit in links.iter().filter_map(|link| link.file_name()) {
+                    let mask = units.join(&name).join(unit);
+                    // A link to /dev/null masks the dependency, and not the unit.
+                    if !STARTED.iter().any(|started| unit == *started) && !mask.is_symlink() {
+                        symlink("/dev/null", mask)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the option of systemd-nspawn that mounts `from` at `to`.
+fn bind(from: &Path, to: &Path, is_writable: bool) -> OsString {
+    let [from, to] = [from, to].map(|path| {
+        path.to_string_lossy()
+            .replace('\\', "\\\\")
+            .replace(':', "\\:")
+    });
+    format!("--bind{}={from}:{to}", if is_writable { "" } else { "-ro" }).into()
+}

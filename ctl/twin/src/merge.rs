@@ -1,0 +1,417 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Merges the twin's changes into a tree of the server. Three states count: the departure, the twin and home.
+//!
+//! What only one side has changed is kept, and a log gets the lines of both. Any other path that both have changed is a conflict.
+//! The twin's files wait in a staging directory of the same file system, and nothing else changes until [`Merge::apply`].
+
+use crate::file_systems::Tree;
+use crate::file_systems::STAGING;
+use crate::paths::remove_all;
+use crate::paths::Place;
+use crate::snapshot::Attributes;
+use crate::snapshot::Change;
+use crate::snapshot::Snapshot;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_proto::MigrationId;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::stored;
+use rustix::fs::IFlags;
+use rustix::fs::OFlags;
+use rustix::fs::RenameFlags;
+use rustix::fs::CWD;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::io;
+use std::io::Seek;
+use std::io::SeekFrom;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// A smaller file is sent faster than it is copied and compared.
+const MIN_SEEDED_BYTES: u64 = 1 << 20;
+/// Ends the name under which the server's version of a conflicting path is kept.
+const SET_ASIDE: &str = ".pmig-home";
+
+/// Whose version of a conflicting path is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Side {
+    /// The server's. The twin's is dropped.
+    Home,
+    /// The twin's. The server's is set aside next to it.
+    Twin,
+}
+
+/// Makes a path what it is in the twin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    path: Vec<u8>,
+    /// What the server may lose there. Anything else is set aside.
+    replaced: Option<Attributes>,
+    /// `None` deletes the path.
+    is_directory: Option<bool>,
+    /// For a log: the size of the twin's file, and the offset from which the server's lines follow that.
+    appends: Option<(u64, u64)>,
+}
+
+/// What a merge would do.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Sorted by path.
+    pub steps: Vec<Step>,
+    /// The paths on the server that both sides have changed.
+    pub conflicts: Vec<PathBuf>,
+}
+
+/// One tree of the server.
+#[derive(Debug)]
+pub struct Merge {
+    tree: OwnedFd,
+    point: PathBuf,
+}
+
+/// Returns whether programs only append to the file at `path`.
+fn is_log(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let is_packed = [".gz", ".xz", ".zst", ".bz2", ".db"]
+        .iter()
+        .any(|end| name.ends_with(end.as_bytes()));
+    path.starts_with("/var/log") && !is_packed
+        || name.starts_with(b".") && name.ends_with(b"_history")
+}
+
+/// Returns whether `path` belongs to a fence. Both hosts fence a socket whose service has started in the twin.
+fn is_fence(path: &Path) -> bool {
+    path.starts_with("/etc/systemd/system.attached")
+        && (path.ends_with("zz-pmig-fence.conf") || path.ends_with("moved-by-pmig"))
+}
+
+/// Gives the server's version of `path` another name in its directory, and returns that.
+pub fn set_aside(path: &Path) -> io::Result<OsString> {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(SET_ASIDE);
+    loop {
+        match rustix::fs::renameat_with(
+            CWD,
+            path,
+            CWD,
+            path.with_file_name(&name),
+            RenameFlags::NOREPLACE,
+        ) {
+            Err(rustix::io::Errno::EXIST) => name.push("~"),
+            renamed => return Ok(renamed.map(|()| name)?),
+        }
+    }
+}
+
+impl Merge {
+    /// Takes the open tree, and its mount point.
+    pub(crate) fn new(tree: OwnedFd, point: &Path) -> Self {
+        Self {
+            tree,
+            point: point.into(),
+        }
+    }
+
+    /// Lets [`Self::of_marked`] recognize the file system of `tree` after a boot.
+    pub fn mark(tree: &Tree, trip: MigrationId) -> io::Result<()> {
+        let merge = Self::new(tree.open()?, &tree.point);
+        stored::create_durable_directory(&merge.staging().join(trip.to_string()))
+    }
+
+    /// Opens `tree`. If a boot has not mounted it, the merge would write beneath its mount point.
+    pub fn of_marked(tree: &Tree, trip: MigrationId) -> io::Result<Self> {
+        let merge = tree
+            .open()
+            .unless_gone()?
+            .map(|open| Self::new(open, &tree.point));
+        match merge {
+            Some(merge) if merge.staging().join(trip.to_string()).try_exists()? => Ok(merge),
+            _ => Err(io::Error::other(format!(
+                "{} lacks its {STAGING}: mount the file system that was there when the work left",
+                tree.point.display()
+            ))),
+        }
+    }
+
+    /// Removes the mark, and all that is staged.
+    pub fn unmark(tree: &Tree) -> io::Result<()> {
+        let merge = tree
+            .open()
+            .unless_gone()?
+            .map(|open| Self::new(open, &tree.point));
+        merge.map_or(Ok(()), |merge| remove_all(&merge.staging()))
+    }
+
+    fn staging(&self) -> PathBuf {
+        Path::new(&procfs::path::own_fd(self.tree.as_raw_fd())).join(STAGING)
+    }
+
+    /// Opens the directory that receives the twin's files, and creates it if need be. Only root can enter its parent.
+    pub fn open_staged(&self) -> io::Result<OwnedFd> {
+        let files = self.staging().join("files");
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&files)?;
+        Ok(File::open(files)?.into())
+    }
+
+    /// Removes that directory.
+    pub fn discard(&self) -> io::Result<()> {
+        remove_all(&self.staging().join("files"))
+    }
+
+    /// Stages the server's version of the large files among `changes`, so that only their changed blocks are sent.
+    pub fn seed(&self, changes: &[Change]) -> io::Result<()> {
+        let is_large = |file: Attributes| file.is_file() && file.size >= MIN_SEEDED_BYTES;
+        let files = self.staging().join("files");
+        self.discard()?;
+        self.open_staged()?;
+        for Change { path, base, now } in changes {
+            if base.is_some_and(is_large)
+                && now.is_some_and(is_large)
+                && let Some(place) = Place::find(&self.tree, path)?
+                && Attributes::at(Some(&place))?.is_some_and(|(own, _)| own.is_file())
+            {
+                let to = files.join(path_of(path));
+                to.parent().map_or(Ok(()), fs::create_dir_all)?;
+                io::copy(&mut place.open(OFlags::RDONLY)?, &mut File::create_new(to)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the sorted `changes` of the twin with the server, which has changed what has a ctime from `departed_ns` on.
+    pub fn plan(
+        &self,
+        changes: &[Change],
+        departed_ns: i64,
+        winner: Option<Side>,
+    ) -> io::Result<Plan> {
+        let (mut plan, mut skipped) = (Plan::default(), Vec::<&[u8]>::new());
+        let mut directories = BTreeSet::<&Path>::new();
+        for change @ Change { path, base, now } in changes {
+            if skipped.iter().any(|above| is_below(path, above)) {
+                continue;
+            }
+            let place = Place::find(&self.tree, path)?;
+            let home = Attributes::at(place.as_ref())?;
+            let mut step = Step {
+                path: path.clone(),
+                replaced: home.map(|(own, _)| own),
+                is_directory: now.map(|now| now.is_directory()),
+                appends: None,
+            };
+            let has_parent = place.is_some()
+                || path_of(path)
+                    .parent()
+                    .is_some_and(|parent| directories.contains(parent));
+            let is_unchanged = home.map(|(own, _)| own) == *base
+                && home.is_none_or(|(own, ctime)| own.is_directory() || ctime < departed_ns);
+            let is_free = match (home.map(|(own, _)| own), now) {
+                (None, None) => continue,
+                _ if !has_parent => false,
+                (Some(own), Some(now))
+                    if own.is_directory() && now.is_directory() && !is_unchanged =>
+                {
+                    // Both have made it, or have made the same of it.
+                    if base.is_none_or(|base| !base.is_directory()) || own == *now {
+                        continue;
+                    }
+                    false
+                }
+                (Some(own), Some(now)) if own.is_directory() && !now.is_directory() => {
+                    is_unchanged && self.is_emptied(change, changes)?
+                }
+                (Some(own), Some(now))
+                    if own.is_file()
+                        && now.is_file()
+                        && is_log(&self.point.join(path_of(path))) =>
+                {
+                    // One that has shrunk has been rotated.
+                    let common = base.filter(|base| base.is_file() && base.size <= own.size);
+                    step.appends = Some((now.size, common.map_or(0, |base| base.size)));
+                    true
+                }
+                _ => is_unchanged || is_fence(&self.point.join(path_of(path))),
+            };
+            match winner.filter(|_| !is_free) {
+                None if is_free => {}
+                Some(Side::Twin) => step.replaced = None,
+                _ => {
+                    plan.conflicts
+                        .extend(winner.is_none().then(|| self.point.join(path_of(path))));
+                    skipped.push(path);
+                    continue;
+                }
+            }
+            directories.extend((step.is_directory == Some(true)).then(|| path_of(path)));
+            plan.steps.push(step);
+        }
+        Ok(plan)
+    }
+
+    /// Returns whether `changes` delete all that the server has below the directory of `change`.
+    fn is_emptied(&self, change: &Change, changes: &[Change]) -> io::Result<bool> {
+        let root = procfs::path::own_fd(self.tree.as_raw_fd());
+        let below = Snapshot::take(root.as_ref(), &change.path, &|_| false)?;
+        let is_deleted = |path: Vec<u8>| {
+            changes
+                .binary_search_by(|other| other.path.cmp(&path))
+                .is_ok()
+        };
+        Ok(below.into_paths().all(is_deleted))
+    }
+
+    /// Fails unless the staging directory has each of `changes` as the twin has it.
+    pub fn verify(&self, changes: &[Change]) -> io::Result<()> {
+        let staged = self.open_staged()?;
+        for Change { path, now, .. } in changes.iter().filter(|change| change.now.is_some()) {
+            if Attributes::at(Place::find(&staged, path)?.as_ref())?.map(|(own, _)| own) != *now {
+                let path = self.point.join(path_of(path));
+                return Err(io::Error::other(format!(
+                    "{} has not arrived as it is in the twin",
+                    path.display()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out `steps` durably, and returns the paths that it has set aside. After an interruption it can be repeated.
+    pub fn apply(&self, steps: &[Step]) -> io::Result<Vec<PathBuf>> {
+        let (staged, mut set_aside) = (self.open_staged()?, Vec::new());
+        let deletions = steps
+            .iter()
+            .rev()
+            .filter(|step| step.is_directory.is_none());
+        for step in deletions.chain(steps.iter().filter(|step| step.is_directory.is_some())) {
+            let path = self.point.join(path_of(&step.path));
+            let located = |error: io::Error| {
+                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+            };
+            self.take(&staged, step, &mut set_aside).map_err(located)?;
+        }
+        rustix::fs::syncfs(&staged)?;
+        Ok(set_aside)
+    }
+
+    fn take(&self, staged: &OwnedFd, step: &Step, set_aside: &mut Vec<PathBuf>) -> io::Result<()> {
+        let from = Place::find(staged, &step.path)?;
+        let (from, to) = match (step.is_directory, Place::find(&self.tree, &step.path)?) {
+            (None, None) => return Ok(()),
+            (None, Some(to)) => return self.clear(&to, step, set_aside).map(drop),
+            // An earlier attempt has moved it.
+            _ if Attributes::at(from.as_ref())?.is_none() => return Ok(()),
+            (_, Some(to)) => (from.ok_or(io::ErrorKind::NotFound)?, to),
+            (_, None) => {
+                // The server has removed a parent.
+                let parent = path_of(&step.path)
+                    .parent()
+                    .ok_or(io::ErrorKind::InvalidInput)?;
+                let parent = Step {
+                    path: parent.as_os_str().as_encoded_bytes().to_vec(),
+                    replaced: None,
+                    is_directory: Some(true),
+                    appends: None,
+                };
+                self.take(staged, &parent, set_aside)?;
+                return self.take(staged, step, set_aside);
+            }
+        };
+        let home = Attributes::at(Some(&to))?.map(|(own, _)| own);
+        if step.is_directory == Some(true) {
+            if !home.is_some_and(|own| own.is_directory()) {
+                self.clear(&to, step, set_aside)?;
+                DirBuilder::new().mode(0o700).create(&to.path)?;
+            }
+            return pmig_replica::copy_attributes(
+                &from.open(OFlags::DIRECTORY)?,
+                &to.open(OFlags::DIRECTORY)?,
+            );
+        }
+        let mut step = step.clone();
+        if let Some((size, offset)) = step
+            .appends
+            .filter(|_| home.is_some_and(|own| own.is_file()))
+        {
+            step.replaced = home;
+            if home.is_some_and(|own| own.size > offset) {
+                let (mut lines, mut log) = (to.open(OFlags::RDONLY)?, from.open(OFlags::WRONLY)?);
+                log.set_len(size)?;
+                log.seek(SeekFrom::End(0))?;
+                lines.seek(SeekFrom::Start(offset))?;
+                io::copy(&mut lines, &mut log)?;
+                log.sync_all()?;
+            }
+        }
+        let locks = self.clear(&to, &step, set_aside)?;
+        // A directory that is left has entries of the server's.
+        if Attributes::at(Some(&to))?.is_some() {
+            self.put_aside(&to, &step, set_aside)?;
+        }
+        from.move_to(&to)?;
+        if !locks.is_empty() && Attributes::at(Some(&to))?.is_some_and(|(own, _)| own.is_file()) {
+            let file = to.open(OFlags::RDONLY)?;
+            rustix::fs::ioctl_setflags(&file, rustix::fs::ioctl_getflags(&file)? | locks)?;
+        }
+        Ok(())
+    }
+
+    /// Removes what `step` replaces, and sets anything else aside. A directory stays while it has entries. Returns the chattr flags
+    /// that have protected the file.
+    fn clear(
+        &self,
+        place: &Place,
+        step: &Step,
+        set_aside: &mut Vec<PathBuf>,
+    ) -> io::Result<IFlags> {
+        let Some((home, _)) = Attributes::at(Some(place))? else {
+            return Ok(IFlags::empty());
+        };
+        if step.replaced != Some(home) {
+            return self
+                .put_aside(place, step, set_aside)
+                .map(|()| IFlags::empty());
+        }
+        let removed = match home.is_directory() {
+            true => fs::remove_dir(&place.path),
+            false => fs::remove_file(&place.path),
+        };
+        match removed.unless_gone() {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(IFlags::empty()),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && home.is_file() => {
+                let file = place.open(OFlags::RDONLY)?;
+                let (flags, locks) = (
+                    rustix::fs::ioctl_getflags(&file)?,
+                    IFlags::APPEND | IFlags::IMMUTABLE,
+                );
+                rustix::fs::ioctl_setflags(&file, flags - locks)?;
+                fs::remove_file(&place.path).map(|()| flags & locks)
+            }
+            removed => removed.map(|_| IFlags::empty()),
+        }
+    }
+
+    fn put_aside(
+        &self,
+        place: &Place,
+        step: &Step,
+        set_aside: &mut Vec<PathBuf>,
+    ) -> io::Result<()> {
+        let name = self::set_aside(&place.path)?;
+        set_aside.push(self.point.join(path_of(&step.path)).with_file_name(name));
+        Ok(())
+    }
+}

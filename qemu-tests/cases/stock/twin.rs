@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! `pmigctl reboot --via`, with a client, a server and a spare.
+
+use super::scenario;
+use qemu_tests::boot::STOCK_KERNEL;
+use qemu_tests::Case;
+use qemu_tests::Need;
+
+fn case(name: &str, arguments: &str) -> Case {
+    let case = scenario(name, &format!("stock_twin.py {arguments}"));
+    let case = case.guests(3).kernels(&[STOCK_KERNEL]).spoils();
+    case.needs(Need::ExtraPackages).timeout(2400)
+}
+
+pub(super) fn cases() -> Vec<Case> {
+    vec![
+        case(
+            "twin_serves_through_a_reboot: redis, beside the spare's own",
+            "one_service",
+        ),
+        case(
+            "twin_serves_through_a_reboot: a firewall, podman, cron and jobs",
+            "server",
+        ),
+        case(
+            "twin_comes_back_with_both_sides_changes: a conflict stops it",
+            "conflicts",
+        ),
+        case(
+            "twin_restarts_nothing_if_it_is_refused: before and after the freeze",
+            "refusals",
+        ),
+        case(
+            "twin_has_one_owner: through resets of either host, and a lost spare",
+            "failures",
+        ),
+    ]
+}

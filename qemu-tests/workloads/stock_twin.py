@@ -1,0 +1,201 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who reboots node2 through node3. This script is on node1, and is the client."""
+
+import shlex
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from itertools import pairwise
+
+from home_harness import HERE, ask, changed, codes, main, main_pid, pmigctl, run, try_pmigctl, until, wait_for, write
+from stock_maintenance import CLIENT_TIMEOUT, REDIS, SERVER, shown, temporary_file, tmux
+from stock_reboot import ADDRESS, OUTPUT, Part, cron, firewall, outgoing, podman, prepare_boot, redis, start_redis
+
+SPARE = 2
+AWAY = "/var/lib/pmig/away.json"
+TWINS = "/var/lib/pmig/twins"
+# The guests copy slowly, and have many programs that these servers do not run.
+UNUSED = ("/pmig /usr/include /usr/lib/{R,gcc,jvm,linux,mysql,postgresql,python3} /usr/lib/x86_64-linux-gnu/{perl,slurm-wlm}"
+          " /usr/libexec/{docker,gcc,incus} /usr/share/{R,X11,i18n,mariadb,nodejs,perl,perl5,postgresql,tcltk} /var/lib/dpkg")
+USED = "pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser"
+STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
+    nft list ruleset; ls -A /var/lib/pmig /run/pmig; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
+
+
+def prepare(programs: str = "") -> str:
+    """Returns the command that moves the work out. The twin also gets the large `programs`."""
+    prepare_boot()
+    run(SPARE, f"test -e /usr/bin/systemd-nspawn || {HERE}/install_nspawn.sh")
+    used = f"for program in $(which {USED} {programs}); do echo $program; ldd $program | grep -o '/[^ ]*'; done | xargs realpath"
+    large = "find /usr/bin /usr/sbin /usr/lib/{podman,x86_64-linux-gnu} -type f -size +700k ! -name 'lib[cs][ry]*'"
+    left = run(SERVER, f"ls -d {UNUSED}; {large} | grep -vxFf <({used})").split()
+    write(SERVER, "/var/tmp/left", " ".join(f"--leave-dir {path}" for path in left))
+    return "pmigctl reboot --via node3 $(</var/tmp/left)"
+
+
+def in_twin(script: str) -> str:
+    return run(SPARE, f"nsenter --target $(machinectl show --value --property Leader node2) --all bash -c {shlex.quote(script)}")
+
+
+def journals() -> list[str]:
+    units = "--unit 'pmig*' --output short-monotonic --lines 40"
+    return [run(host, f"journalctl --boot {units}") for host in (SERVER, SPARE)]
+
+
+def await_return() -> dict:
+    """Returns what `pmigctl status` says about the way back."""
+    run(SERVER, f"while test -e {AWAY} && test $(systemctl show --value --property NRestarts pmig-return) = 0; do sleep 1; done")
+    assert run(SERVER, f"find /etc/systemd/system.attached /var/lib/pmig/reboot {AWAY} /.pmig-twin -type f 2>/dev/null; true") == "", journals()
+    until(SERVER, "! systemctl --quiet is-active pmig-return")
+    return pmigctl(SERVER, "status")["reboot"]
+
+
+@contextmanager
+def pings() -> Iterator[list[float]]:
+    """Yields the times of the answers that one client of redis gets."""
+    times, is_over = [], threading.Event()
+
+    def ask_often() -> None:
+        while not is_over.wait(0.2):
+            client.sendall(b"ping\r\n")
+            assert client.recv(99) == b"+PONG\r\n"
+            times.append(time.monotonic())
+
+    with socket.create_connection((ADDRESS, 6379), CLIENT_TIMEOUT) as client:
+        thread = threading.Thread(target=ask_often)
+        thread.start()
+        try:
+            yield times
+        finally:
+            is_over.set()
+            thread.join()
+    waits = sorted(later - earlier for earlier, later in pairwise(times))
+    print(f"RESULT the longest waits of a client: {[round(wait, 1) for wait in waits[-3:]]} s")
+
+
+def is_answered(times: list[float]) -> None:
+    count = len(times)
+    wait_for(lambda: len(times) > count + 5, "answers")
+
+
+def reboots(parts: list[Part], programs: str = "") -> None:
+    """The server goes from Debian's kernel to the newest. Its boot waits until the client has been served meanwhile."""
+    command = prepare(programs)
+    run(SERVER, "sed -i /^Storage=/d /etc/systemd/journald.conf.d/pmig.conf && systemctl restart systemd-journald && journalctl --flush")
+    write(SERVER, "/etc/sysctl.d/swap.conf", "vm.swappiness = 7\n")
+    write(SERVER, "/etc/systemd/system/pmig-return.service.d/wait.conf", "[Unit]\nConditionPathExists=/run/may-return\n")
+    run(SPARE, f"systemctl start {REDIS} && redis-cli set owner spare")
+    with ExitStack() as stack:
+        checks = [check for part in parts for check in part(0, stack)]
+        before, times = run(SPARE, STATE_OF_SPARE), stack.enter_context(pings())
+        ask("show", SERVER, "node2# pmigctl reboot --via node3")
+        ask("upgrade-by", SERVER, f"{command} &>{OUTPUT} || {{ cat {OUTPUT}; false; }}")
+        assert "The work runs on node3" in shown(SERVER, f"cat {OUTPUT}")
+        until(SERVER, "pmigctl status | grep 'twin on node3'")
+        is_answered(times)
+        assert run(SERVER, "pgrep -c redis-server || true") == "0"
+        assert run(SPARE, f"redis-cli get owner; redis-cli -h {ADDRESS} set owner twin").split() == ["spare", "OK"]
+        assert in_twin("hostname; redis-cli get owner").split() == ["node2", "twin"]
+        in_twin("logger --tag twin a line")
+        assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
+        run(SERVER, "touch /run/may-return && systemctl start pmig-return")
+        outcome = await_return()
+        assert outcome["kept"] and not (outcome["lost"] or outcome["faults"] or outcome["set_aside"]), (outcome, journals())
+        is_answered(times)
+        for check in checks:
+            check(SERVER)
+        assert run(SERVER, "redis-cli get owner; journalctl --quiet --output cat --identifier twin").splitlines() == ["twin", "a line"]
+        assert (after := run(SPARE, STATE_OF_SPARE)) == before, (before, after)
+        counters = run(0, "nft list table ip refusals")
+        assert counters.count("packets 0 ") == 2, counters
+
+
+def leave(command: str) -> None:
+    assert "The work runs on node3" in run(SERVER, f"{command} --no-reboot --keep-twin"), journals()
+
+
+def conflicts() -> None:
+    """What one side has changed is kept, and a file that both have changed stops the way back."""
+    command = prepare()
+    start_redis()
+    pid = main_pid(SERVER, REDIS)
+    run(SERVER, "mkdir -p /srv/site && cd /srv/site && for name in both home twin gone /var/log/site.log; do echo old >$name; done")
+    with pings() as times:
+        leave(command)
+        run(SERVER, "cd /srv/site && echo home | tee both home >>/var/log/site.log")
+        in_twin("cd /srv/site && echo twin | tee both twin >>/var/log/site.log && rm gone")
+        code, answer = try_pmigctl(SERVER, "reboot --recall")
+        assert code == 4 and codes(answer) == {"twin-conflict"} and "/srv/site/both" in str(answer), answer
+        is_answered(times)
+        assert pmigctl(SERVER, "reboot --recall --prefer twin")["set_aside"] == ["/srv/site/both.pmig-home"]
+        is_answered(times)
+    found = run(SERVER, "cd /srv/site && grep . *; cat /var/log/site.log; rm -r /srv/site /var/log/site.log").split()
+    assert found == ["both:twin", "both.pmig-home:home", "home:home", "twin:twin", "old", "twin", "home"], found
+    assert main_pid(SERVER, REDIS) == pid
+
+
+def refusals() -> None:
+    """Nothing is restarted for a twin that cannot be had, or that cannot restore all the work."""
+    command = prepare()
+    start_redis()
+    pid = main_pid(SERVER, REDIS)
+
+    def refuses(arguments: str) -> dict:
+        code, answer = try_pmigctl(SERVER, f"{command.removeprefix('pmigctl')} --no-reboot {arguments}")
+        assert code != 0 and main_pid(SERVER, REDIS) == pid, answer
+        return answer
+
+    with changed(SERVER, "mount -t tmpfs none /srv", "umount /srv"):
+        assert codes(refuses("")) == {"twin-lacks"}
+    uid = run(SERVER, "id -u redis")
+    with changed(SPARE, f"sed -i '1i eve:x:{uid}:100::/:/bin/bash' /etc/passwd", "sed -i 1d /etc/passwd"):
+        assert codes(refuses("")) == {"twin-account"}
+    with changed(SPARE, "mv /usr/bin/systemd-nspawn{,.off}", "mv /usr/bin/systemd-nspawn{.off,}"):
+        assert "apt install systemd-container" in refuses("")["error"]["message"]
+    with pings() as times:
+        message = refuses("--leave-dir /usr/bin/redis-check-rdb")["error"]["message"]
+        assert "the twin has not taken the work" in message and "on this host again" in message, message
+        is_answered(times)
+
+
+def failures() -> None:
+    """The twin outlives a reset of the spare. Once the server has taken its work back, the twin does not run again."""
+    command = prepare()
+    start_redis()
+    run(SERVER, "redis-cli config set appendfsync always && redis-cli set place home")
+    get = f"redis-cli -t 5 -h {ADDRESS} get place"
+    leave(command)
+    run(0, f"redis-cli -h {ADDRESS} set place twin")
+    code, text = ask("run", SERVER, "pmigctl reboot --take-back")
+    assert code != 0 and "is not lost" in text, text
+    ask("crash", SPARE)
+    until(0, f"{get} | grep -x twin")
+    assert run(SERVER, "pgrep -c redis-server || true") == "0"
+    ask("crash", SERVER)
+    outcome = await_return()
+    assert outcome["kept"] == [f"{REDIS}.service"] and "has gone down meanwhile" in str(outcome["faults"]), outcome
+    assert run(0, get) == "twin"
+    leave(command)
+    run(0, f"redis-cli -h {ADDRESS} set place lost")
+    ask("cut", SPARE)
+    assert "old, and lacks what" in run(SERVER, "pmigctl reboot --take-back")
+    until(0, f"{get} | grep -x twin")
+    ask("restore", SPARE)
+    until(SPARE, f"grep -q abandoned {TWINS}/node2/twin.json && ! systemctl --quiet is-active pmig-twin-switch@node2")
+    until(0, f"{get} | grep -x twin")
+    code, text = ask("run", SERVER, f"{command} --no-reboot")
+    assert code != 0 and "never come back" in text, text
+
+
+if __name__ == "__main__":
+    main(
+        {
+            "one_service": partial(reboots, [redis]),
+            "server": partial(reboots, [firewall, redis, podman, cron, tmux, temporary_file, outgoing], "podman conmon crun python3 /usr/lib/podman/netavark"),
+        }
+        | {scenario.__name__: scenario for scenario in (conflicts, refusals, failures)}
+    )
