@@ -9,11 +9,34 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from itertools import pairwise
+from itertools import groupby, pairwise
 
-from home_harness import HERE, ask, changed, codes, main, main_pid, pmigctl, run, try_pmigctl, until, wait_for, write
+from home_harness import (
+    HERE,
+    ask,
+    changed,
+    codes,
+    main,
+    main_pid,
+    pmigctl,
+    run,
+    try_pmigctl,
+    until,
+    wait_for,
+    write,
+)
 from stock_maintenance import CLIENT_TIMEOUT, REDIS, SERVER, shown, temporary_file, tmux
-from stock_reboot import ADDRESS, OUTPUT, Part, cron, firewall, outgoing, podman, prepare_boot, redis, start_redis
+from stock_reboot import (
+    ADDRESS,
+    OUTPUT,
+    Check,
+    Part,
+    firewall,
+    outgoing,
+    prepare_boot,
+    redis,
+    start_redis,
+)
 
 SPARE = 2
 AWAY = "/var/lib/pmig/away.json"
@@ -80,6 +103,20 @@ def pings() -> Iterator[list[float]]:
 def is_answered(times: list[float]) -> None:
     count = len(times)
     wait_for(lambda: len(times) > count + 5, "answers")
+
+
+def timer(_spare: int, _: ExitStack) -> list[Check]:
+    """It fires only where the work is. A tick on the wrong host would be a conflict."""
+    write(SERVER, "/etc/systemd/system/tick.service", "[Service]\nType=oneshot\nExecStart=-sh -c 'systemd-detect-virt -c >>/srv/ticks'\n")
+    write(SERVER, "/etc/systemd/system/tick.timer", "[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1s\n[Install]\nWantedBy=timers.target\n")
+    run(SERVER, "systemctl daemon-reload && systemctl enable --now tick.timer && systemctl start tick")
+
+    def has_followed(host: int) -> None:
+        until(host, "tail -1 /srv/ticks | grep -x none")
+        places = [place for place, _ in groupby(run(host, "cat /srv/ticks").split())]
+        assert places == ["none", "systemd-nspawn", "none"], places
+
+    return [has_followed]
 
 
 def reboots(parts: list[Part], programs: str = "") -> None:
@@ -151,6 +188,9 @@ def refusals() -> None:
 
     with changed(SERVER, "mount -t tmpfs none /srv", "umount /srv"):
         assert codes(refuses("")) == {"twin-lacks"}
+    run(SERVER, f"{HERE}/make_root.sh /var/tmp/box sleep && tar -cC /var/tmp/box . | podman import - box")
+    with changed(SERVER, "env -u INVOCATION_ID podman run --detach --name idle box sleep infinity", "podman rm --force --time 0 idle"):
+        assert codes(answer := refuses("")) == {"twin-lacks"} and "AppArmor profile containers-default" in str(answer), answer
     uid = run(SERVER, "id -u redis")
     with changed(SPARE, f"sed -i '1i eve:x:{uid}:100::/:/bin/bash' /etc/passwd", "sed -i 1d /etc/passwd"):
         assert codes(refuses("")) == {"twin-account"}
@@ -195,7 +235,7 @@ if __name__ == "__main__":
     main(
         {
             "one_service": partial(reboots, [redis]),
-            "server": partial(reboots, [firewall, redis, podman, cron, tmux, temporary_file, outgoing], "podman conmon crun python3 /usr/lib/podman/netavark"),
+            "server": partial(reboots, [firewall, redis, timer, tmux, temporary_file, outgoing], "python3"),
         }
         | {scenario.__name__: scenario for scenario in (conflicts, refusals, failures)}
     )

@@ -226,7 +226,12 @@ fn carry_out(
         _ => Ending::Reboot,
     };
     let request = request_for(arguments, all, Some(ending));
-    match ask(context, request, "saving") {
+    let title = if arguments.twin.via.is_some() {
+        "moving"
+    } else {
+        "saving"
+    };
+    match ask(context, request, title) {
         // The agent has ended, with the host or before it. The next one reboots.
         Err(_) if arguments.twin.via.is_none() && save::is_committed()? => Ok(()),
         Err(failure) if arguments.kexec => {

@@ -25,9 +25,9 @@ pub mod bounce;
 pub mod merge;
 pub mod store;
 
-pub mod machine;
 pub mod segment;
 
+pub mod machine;
 pub mod switch;
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! The way back on trees in temporary directories, the choice of file systems, and the frames.
 
 use crate::file_systems::FileSystems;
+use crate::file_systems::Tree;
 use crate::file_systems::STAGING;
 use crate::frames;
 use crate::frames::Content;
@@ -9,7 +10,9 @@ use crate::frames::Frame;
 use crate::host_ports::HostPorts;
 use crate::merge::Merge;
 use crate::merge::Side;
+use crate::paths::Place;
 use crate::snapshot::Snapshot;
+use pmig_proto::MigrationId;
 use pmig_replica::Receiver;
 use pmig_replica::Sender;
 use pmig_replica::Source;
@@ -31,6 +34,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use tempfile::TempDir;
+
+const NONE: [PathBuf; 0] = [];
 
 /// The mode and the contents or target of each path.
 type Listing = BTreeMap<PathBuf, (u32, String)>;
@@ -204,11 +209,7 @@ impl Trip {
         if plan.conflicts.is_empty() {
             self.merge.apply(&plan.steps)?;
             let merged = list(self.home.path())?;
-            assert_eq!(
-                self.merge.apply(&plan.steps)?,
-                [Path::new(""); 0],
-                "a repetition"
-            );
+            assert_eq!(self.merge.apply(&plan.steps)?, NONE, "a repetition");
             assert_eq!(list(self.home.path())?, merged, "a repetition");
         }
         self.merge.discard().map(|()| plan.conflicts)
@@ -234,7 +235,7 @@ proptest! {
         prop_assert!(conflicts.is_empty() || !at_home.is_empty());
         if !conflicts.is_empty() {
             prop_assert_eq!(&list(trip.home.path())?, &home);
-            prop_assert_eq!(trip.come_back(&[], Some(winner))?, [Path::new(""); 0]);
+            prop_assert_eq!(trip.come_back(&[], Some(winner))?, NONE);
         }
         let merged = list(trip.home.path())?;
         let is_directory = |entry: Option<&(u32, String)>| entry.is_some_and(|(mode, _)| mode & libc::S_IFMT == libc::S_IFDIR);
@@ -286,7 +287,7 @@ fn a_log_gets_the_lines_of_both_hosts_even_if_one_has_rotated_it() -> io::Result
                 .write_all(line.as_bytes())?;
         }
     }
-    assert_eq!(trip.come_back(&[], None)?, [Path::new(""); 0]);
+    assert_eq!(trip.come_back(&[], None)?, NONE);
     let logs = Vec::from_iter(list(trip.home.path())?.into_values().map(|(_, text)| text));
     assert_eq!(
         logs,
@@ -317,6 +318,59 @@ fn a_symlink_at_home_does_not_lead_the_twins_files_elsewhere() -> io::Result<()>
     trip.come_back(&[], Some(Side::Twin))?;
     assert_eq!(fs::read_to_string(trip.home.path().join("a/file"))?, "twin");
     assert_eq!(list(outside.path())?, Listing::new());
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_fence_that_both_hosts_have_made_is_no_conflict() -> io::Result<()> {
+    let trip = Trip::new("/etc/systemd/system.attached", |_| {})?;
+    for (root, text) in [(&trip.home, "home"), (&trip.twin, "twin")] {
+        fs::create_dir(root.path().join("a.socket.d"))?;
+        fs::write(root.path().join("a.socket.d/zz-pmig-fence.conf"), text)?;
+    }
+    assert_eq!(trip.come_back(&[], None)?, NONE);
+    assert_eq!(list(trip.home.path())?, list(trip.twin.path())?);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nothing_is_merged_into_another_file_system() -> io::Result<()> {
+    let (parent, trip) = (TempDir::new()?, MigrationId::from_bytes([1; 16]));
+    let tree = Tree {
+        point: parent.path().join("data"),
+        excluded: Vec::new(),
+    };
+    fs::create_dir(&tree.point)?;
+    Merge::mark(&tree, trip)?;
+    Merge::of_marked(&tree, trip)?.discard()?;
+    Merge::of_marked(&tree, trip)?;
+    fs::rename(&tree.point, parent.path().join("unmounted"))?;
+    fs::create_dir(&tree.point)?;
+    let error = Merge::of_marked(&tree, trip).expect_err("no mark");
+    assert!(
+        error.to_string().contains("mount the file system"),
+        "{error}"
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_is_moved_where_no_rename_reaches() -> io::Result<()> {
+    let (from, to) = (TempDir::new()?, TempDir::new_in("/dev/shm")?);
+    fs::write(from.path().join("file"), "twin")?;
+    fs::set_permissions(from.path().join("file"), fs::Permissions::from_mode(0o4710))?;
+    let before = list(from.path())?;
+    let place = |root: &TempDir| {
+        io::Result::Ok(Place::find(File::open(root)?, b"file")?.expect("a parent"))
+    };
+    place(&from)?.move_to(&place(&to)?)?;
+    assert_eq!(
+        (list(from.path())?, list(to.path())?),
+        (Listing::new(), before)
+    );
     Ok(())
 }
 

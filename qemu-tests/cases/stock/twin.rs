@@ -20,7 +20,7 @@ pub(super) fn cases() -> Vec<Case> {
             "one_service",
         ),
         case(
-            "twin_serves_through_a_reboot: a firewall, podman, cron and jobs",
+            "twin_serves_through_a_reboot: a firewall, a timer and jobs",
             "server",
         ),
         case(

@@ -158,3 +158,25 @@ pub fn pass_packets_on(ready: impl FnOnce()) -> io::Result<()> {
     }
     bounce::run(&twin, &server.ports, ready)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_twin::store;
+
+    #[test]
+    fn the_records_of_a_trip_of_version_1_open() -> io::Result<()> {
+        let golden =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released/golden-0.18.0/reboot");
+        let away = Away::load(&golden.join("away.json"))?.expect("a record");
+        let twin = store::Record::load(&golden.join("twin.json"))?.expect("a record");
+        assert_eq!(
+            (&away.stage, twin.stage),
+            (&Stage::Home, store::Stage::Declined)
+        );
+        assert_eq!((away.trip, &away.server), (twin.trip, &twin.server));
+        assert!(away.server.work.contains(&"tick.timer".to_owned()));
+        assert_eq!(away.server.file_systems.hidden, [Path::new("/pmig")]);
+        Ok(())
+    }
+}

@@ -100,8 +100,10 @@ fn check(
     via: &Via,
     own: &mut Description,
 ) -> Result<Checked, Failure> {
-    let mut uids = BTreeSet::new();
+    let (mut uids, mut profiles) = (BTreeSet::new(), BTreeSet::new());
     for pid in processes(request) {
+        let label = procfs::apparmor_label(pid).map_err(failed)?;
+        profiles.extend(label.map(|label| format!("the AppArmor profile {label}")));
         uids.extend(
             ProcessFacts::read(pid)
                 .map_err(failed)?
@@ -134,7 +136,7 @@ fn check(
         .unshared
         .iter()
         .map(|name| format!("the addresses of {name}, a network that the spare is not on"));
-    let lacking = own.lacking.iter().cloned().chain(unshared);
+    let lacking = own.lacking.iter().cloned().chain(unshared).chain(profiles);
     checked
         .obstacles
         .extend(lacking.map(|object| Found::new(&TWIN_LACKS, object).report()));

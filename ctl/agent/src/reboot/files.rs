@@ -173,7 +173,7 @@ impl Archive {
             for new in stored::entries(&private.path().join(top.strip_prefix("/").unwrap_or(top)))?
             {
                 let to = top.join(new.file_name().unwrap_or_default());
-                // What this host has in `/tmp` may be somebody's work.
+                // What this host has in `/tmp` may be a user's work.
                 if self.kind == Kind::Scratch && fs::remove_dir(&to).is_err() {
                     merge::set_aside(&to).unless_gone()?;
                 }

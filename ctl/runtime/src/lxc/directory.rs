@@ -127,11 +127,7 @@ pub(crate) fn obstacle(init: u32, root: &Path) -> io::Result<Option<String>> {
             root.display()
         )));
     }
-    let label = match procfs::read_to_string(procfs::path::of(init, "attr/apparmor/current")) {
-        // AppArmor is built in, but not enabled.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => String::new(),
-        label => label.unless_gone()?.unwrap_or_default(),
-    };
+    let label = procfs::apparmor_label(init)?.unwrap_or_default();
     let namespace = label
         .split_once("//&:")
         .and_then(|(_, rest)| rest.split(':').next());

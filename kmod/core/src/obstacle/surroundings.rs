@@ -29,11 +29,11 @@ obstacles! {
         "the twin would lack {object}",
         "reboot in place, without --via";
     TWIN_ACCOUNT, Risk, Destination, "T17", "twin-account",
-        "a user of the spare has the UID of another account of the work, and could signal its processes and read its files: {object}",
+        "a user of the spare has a UID of the work, and could signal and read its processes: {object}",
         "give that user another UID with pmig-renumber, or choose another spare";
     TWIN_CONFLICT, Refusal, Both, "F2", "twin-conflict",
         "{object} has been changed both here and in the twin",
-        "choose with `pmigctl reboot --recall --prefer twin`, which keeps this host's beside it, or with `--prefer home`";
+        "run `pmigctl reboot --recall` with `--prefer twin`, which keeps this host's beside it, or `--prefer home`";
     USER_LOCKED, Refusal, Destination, "O18", "user-locked",
         "the destination does not let the user log in: {object}",
         "ask its administrator";
