@@ -5,6 +5,7 @@ use clap::parser::ValueSource;
 use clap::ArgAction;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_core::obstacle::surroundings;
 use pmig_core::obstacle::Obstacle;
 use pmig_proto::ObstacleReport;
 use std::ffi::OsString;
@@ -47,6 +48,7 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::HUGETLB, "have the program unlink the file after opening it (DPDK: --huge-unlink)"),
     (&source::ADDRESS_STAYS, CLOSE),
     (&source::CONNECTION_ROUTED, CLOSE),
+    (&surroundings::TWIN_CONFLICT, "give it a different new name on each host"),
 ];
 
 /// The flags on a command line.

@@ -478,6 +478,18 @@ pub fn has_fchroot() -> bool {
     result.is_err_and(|error| error.raw_os_error() != Some(libc::ENOSYS))
 }
 
+/// Returns the AppArmor profile of a process with its mode, unless it is unconfined or has ended.
+pub fn apparmor_label(pid: u32) -> io::Result<Option<String>> {
+    let label = match procfs::read_to_string(procfs::path::of(pid, "attr/apparmor/current")) {
+        // AppArmor is built in, but not enabled.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => None,
+        label => label.unless_gone()?,
+    };
+    Ok(label
+        .map(|label| label.trim_end().to_owned())
+        .filter(|label| label != "unconfined"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -102,7 +102,7 @@ fn check(
 ) -> Result<Checked, Failure> {
     let (mut uids, mut profiles) = (BTreeSet::new(), BTreeSet::new());
     for pid in processes(request) {
-        let label = procfs::apparmor_label(pid).map_err(failed)?;
+        let label = pmig_sys::process::apparmor_label(pid).map_err(failed)?;
         profiles.extend(label.map(|label| format!("the AppArmor profile {label}")));
         uids.extend(
             ProcessFacts::read(pid)

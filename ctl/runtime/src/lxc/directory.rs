@@ -127,7 +127,7 @@ pub(crate) fn obstacle(init: u32, root: &Path) -> io::Result<Option<String>> {
             root.display()
         )));
     }
-    let label = procfs::apparmor_label(init)?.unwrap_or_default();
+    let label = pmig_sys::process::apparmor_label(init)?.unwrap_or_default();
     let namespace = label
         .split_once("//&:")
         .and_then(|(_, rest)| rest.split(':').next());

@@ -17,7 +17,6 @@ pub mod status;
 pub mod system;
 pub mod tasks;
 
-use crate::gone::UnlessGone;
 use crate::procfs::names::escape;
 
 use std::fs::File;
@@ -65,18 +64,6 @@ fn bytes_of(file: &File) -> io::Result<Vec<u8>> {
 /// [`names::unescape`] on a name before using it.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     text_of(&File::open(path)?)
-}
-
-/// Returns the AppArmor profile of a process with its mode, unless it is unconfined or has ended.
-pub fn apparmor_label(pid: u32) -> io::Result<Option<String>> {
-    let label = match read_to_string(path::of(pid, "attr/apparmor/current")) {
-        // AppArmor is built in, but not enabled.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => None,
-        label => label.unless_gone()?,
-    };
-    Ok(label
-        .map(|label| label.trim_end().to_owned())
-        .filter(|label| label != "unconfined"))
 }
 
 /// Like [`read_to_string`], for the rest of an open file.

@@ -27,13 +27,13 @@ obstacles! {
         "create it there with that command";
     TWIN_LACKS, Risk, Source, "T20", "twin-lacks",
         "the twin would lack {object}",
-        "reboot in place, without --via";
+        "reboot in place, without a spare";
     TWIN_ACCOUNT, Risk, Destination, "T17", "twin-account",
         "a user of the spare has a UID of the work, and could signal and read its processes: {object}",
         "give that user another UID with pmig-renumber, or choose another spare";
     TWIN_CONFLICT, Refusal, Both, "F2", "twin-conflict",
         "{object} has been changed both here and in the twin",
-        "run `pmigctl reboot --recall` with `--prefer twin`, which keeps this host's beside it, or `--prefer home`";
+        "recall the work with `--prefer twin`, which keeps this host's file beside it, or with `--prefer home`";
     USER_LOCKED, Refusal, Destination, "O18", "user-locked",
         "the destination does not let the user log in: {object}",
         "ask its administrator";
