@@ -17,6 +17,7 @@ from home_harness import (
     Evaluator,
     Moved,
     ask,
+    is_refused,
     main,
     relays,
     run,
@@ -284,6 +285,9 @@ def away():
         run(host, f"mkdir -p {JOB}; cd {JOB}; echo {host} >both; touch -d @9 both")
     script = "while read line <both; do echo $line >>/dev/shm/home-away; sleep 0.2; done"
     moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
+    until(0, "test -s /dev/shm/home-away")
+    is_refused(moved.pid, "file-not-served", "/dev/shm/home-away")
+    moved.options = "--accept file-not-served"
     moved.move(1, "files")
 
     def stop_home():

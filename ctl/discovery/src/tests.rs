@@ -937,6 +937,9 @@ fn files_of_other_users_are_compared_once_they_are_used() {
     fs::set_permissions(host.place("/srv/secret/1"), closed).expect("a mode");
     host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
     assert_eq!(compared(&host.discover("own.service")), [""; 0]);
+    host.mounts[0].options.push("noatime".into());
+    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
+    host.mounts[0].options.pop();
     for path in all.split(' ') {
         let written = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
         let file = fs::File::open(host.place(path));

@@ -306,10 +306,7 @@ impl<'a> Judge<'a> {
         let is_loose_archive =
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
         let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
-            || file.rights & libc::S_IROTH != 0
-                && file
-                    .read_at
-                    .is_some_and(|time| evidence.is_recent(time + RELATIME_SECONDS));
+            || file.rights & libc::S_IROTH != 0 && self.may_have_read(file);
         // Code that no package has may compute any path, at any later time. So no timestamp can clear a file of its user. Another
         // user's counts once it is used, unless a person or a package accounts for that.
         let is_candidate = match is_own {
@@ -340,6 +337,15 @@ impl<'a> Judge<'a> {
                 Verdict::Compared(outermost)
             },
         )
+    }
+
+    /// Returns whether `file` may have been read since the service's start.
+    fn may_have_read(&self, file: &DataFile) -> bool {
+        let mount = self.host.mounts.holder(&file.path);
+        mount.is_some_and(|mount| mount.options.iter().any(|option| option == "noatime"))
+            || file
+                .read_at
+                .is_some_and(|time| self.evidence.is_recent(time + RELATIME_SECONDS))
     }
 
     /// Returns the components of `file` below the home of root or of a person, if it is in one.
