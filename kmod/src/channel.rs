@@ -290,6 +290,8 @@ fn guard(request: &Request<'_>) -> Result<(), Failure> {
     let mut hold = inet::Hold::new(addresses(request)?, Some(ports))?;
     if request.flag(Attribute::Discard) {
         hold.discard();
+        // Their packets are another host's too.
+        table::with_guard(|holds| holds.iter().for_each(inet::Hold::discard));
     }
     hold.block_all();
     table::with_guard(|holds| match holds.len() < MAX_HOLDS {

@@ -29,10 +29,12 @@ from stock_maintenance import CLIENT_TIMEOUT, REDIS, SERVER, shown, temporary_fi
 from stock_reboot import (
     ADDRESS,
     OUTPUT,
+    WHOLE_SERVER,
     Check,
     Part,
     firewall,
     outgoing,
+    podman,
     prepare_boot,
     redis,
     start_redis,
@@ -41,27 +43,42 @@ from stock_reboot import (
 SPARE = 2
 AWAY = "/var/lib/pmig/away.json"
 TWINS = "/var/lib/pmig/twins"
+IPV6 = "fd77::12"
+UNLOAD = "/etc/systemd/system/pmig-guard.service.d/unload.conf"
+SOCKET = "/run/redis/redis.sock"
+PROFILES = "sort /sys/kernel/security/apparmor/profiles"
 # The guests copy slowly, and have many programs that these servers do not run.
-UNUSED = ("/pmig /usr/include /usr/lib/{R,gcc,jvm,linux,mysql,postgresql,python3} /usr/lib/x86_64-linux-gnu/{perl,slurm-wlm}"
-          " /usr/libexec/{docker,gcc,incus} /usr/share/{R,X11,i18n,mariadb,nodejs,perl,perl5,postgresql,tcltk} /var/lib/dpkg")
-USED = "pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser"
+UNUSED = "/pmig /usr/include /usr/lib/{R,gcc,jvm,linux} /usr/libexec/gcc /usr/share/{R,X11,i18n,java,javascript,nodejs,tcltk} /var/lib/dpkg"
+LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +300k ! -path '*/systemd*' ! -path '*/pmig/*'"
+# What the twin runs besides the work.
+USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
+        " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser")
+PROFILE = "profile tac /usr/bin/tac { file, deny /etc/hostname r, }"
 STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
-    nft list ruleset; ls -A /var/lib/pmig /run/pmig; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
+    nft list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
 
 
-def prepare(programs: str = "") -> str:
-    """Returns the command that moves the work out. The twin also gets the large `programs`."""
+def prepare() -> None:
     prepare_boot()
     run(SPARE, f"test -e /usr/bin/systemd-nspawn || {HERE}/install_nspawn.sh")
-    used = f"for program in $(which {USED} {programs}); do echo $program; ldd $program | grep -o '/[^ ]*'; done | xargs realpath"
-    large = "find /usr/bin /usr/sbin /usr/lib/{podman,x86_64-linux-gnu} -type f -size +700k ! -name 'lib[cs][ry]*'"
-    left = run(SERVER, f"ls -d {UNUSED}; {large} | grep -vxFf <({used})").split()
-    write(SERVER, "/var/tmp/left", " ".join(f"--leave-dir {path}" for path in left))
+    run(SERVER, f"{LARGE} -exec touch -ad @0 {{}} + && echo '{PROFILE}' | apparmor_parser --replace")
+
+
+def departure() -> str:
+    """Returns the command that moves the work out, without the large files that nothing has read since `prepare`."""
+    run(SERVER, f"for program in $(which {USED}); do ldd $program; head -c1 $program; done >/dev/null")
+    left = run(SERVER, f"ls -d {UNUSED}; {LARGE} -atime +999 | grep -vFf <(ls -d {UNUSED})").split("\n")
+    write(SERVER, "/var/tmp/left", " ".join(f"--leave-dir {path}" for path in left if " " not in path))
     return "pmigctl reboot --via node3 $(</var/tmp/left)"
 
 
+def hold_return() -> None:
+    write(SERVER, "/etc/systemd/system/pmig-return.service.d/wait.conf", "[Unit]\nConditionPathExists=/run/may-return\n")
+
+
 def in_twin(script: str) -> str:
-    return run(SPARE, f"nsenter --target $(machinectl show --value --property Leader node2) --all bash -c {shlex.quote(script)}")
+    enter = "nsenter --target $(machinectl show --value --property Leader node2) --all"
+    return run(SPARE, f"echo exec :pmig-node2:unconfined >/proc/$BASHPID/attr/apparmor/exec; exec {enter} bash -c {shlex.quote(script)}")
 
 
 def journals() -> list[str]:
@@ -78,7 +95,7 @@ def await_return() -> dict:
 
 
 @contextmanager
-def pings() -> Iterator[list[float]]:
+def pings(address: str = ADDRESS) -> Iterator[list[float]]:
     """Yields the times of the answers that one client of redis gets."""
     times, is_over = [], threading.Event()
 
@@ -88,7 +105,7 @@ def pings() -> Iterator[list[float]]:
             assert client.recv(99) == b"+PONG\r\n"
             times.append(time.monotonic())
 
-    with socket.create_connection((ADDRESS, 6379), CLIENT_TIMEOUT) as client:
+    with socket.create_connection((address, 6379), CLIENT_TIMEOUT) as client:
         thread = threading.Thread(target=ask_often)
         thread.start()
         try:
@@ -119,15 +136,38 @@ def timer(_spare: int, _: ExitStack) -> list[Check]:
     return [has_followed]
 
 
-def reboots(parts: list[Part], programs: str = "") -> None:
+def minutes(_spare: int, _: ExitStack) -> list[Check]:
+    """cron runs its task once in each minute."""
+    write(SERVER, "/etc/cron.d/minutes", "* * * * * root date +\\%s >>/srv/minutes\n")
+    until(SERVER, "sleep 1; test -s /srv/minutes")
+
+    def has_missed_none(host: int) -> None:
+        now = int(run(host, "date +%s"))
+        until(host, f"sleep 1; test $(tail -1 /srv/minutes) -gt {now}")
+        runs = [int(line) // 60 for line in run(host, "cat /srv/minutes").split()]
+        assert len(runs) == runs[-1] - runs[0] + 1, runs
+
+    return [has_missed_none]
+
+
+def small_spare(_spare: int, _: ExitStack) -> list[Check]:
+    """The spare has none of the server's databases and engines, which also makes room."""
+    run(SPARE, "rm -rf /usr/{bin,sbin}/{containerd,docker,etcd,incus,influx,mariadb,podman,prom}* /usr/lib/{jvm,postgresql} /usr/libexec/{docker,gcc,incus}")
+    return []
+
+
+def reboots(parts: list[Part]) -> None:
     """The server goes from Debian's kernel to the newest. Its boot waits until the client has been served meanwhile."""
-    command = prepare(programs)
+    prepare()
     run(SERVER, "sed -i /^Storage=/d /etc/systemd/journald.conf.d/pmig.conf && systemctl restart systemd-journald && journalctl --flush")
     write(SERVER, "/etc/sysctl.d/swap.conf", "vm.swappiness = 7\n")
-    write(SERVER, "/etc/systemd/system/pmig-return.service.d/wait.conf", "[Unit]\nConditionPathExists=/run/may-return\n")
-    run(SPARE, f"systemctl start {REDIS} && redis-cli set owner spare")
+    hold_return()
+    run(SERVER, "ssh-keygen -A && systemctl unmask ssh && systemctl enable --now ssh")
+    run(SPARE, f"systemctl start nginx {REDIS} && redis-cli set owner spare")
+    run(SERVER, f"echo 'unixsocket {SOCKET}' >>/etc/redis/redis.conf")
     with ExitStack() as stack:
         checks = [check for part in parts for check in part(0, stack)]
+        command, profiles = departure(), run(SERVER, PROFILES)
         before, times = run(SPARE, STATE_OF_SPARE), stack.enter_context(pings())
         ask("show", SERVER, "node2# pmigctl reboot --via node3")
         ask("upgrade-by", SERVER, f"{command} &>{OUTPUT} || {{ cat {OUTPUT}; false; }}")
@@ -137,6 +177,13 @@ def reboots(parts: list[Part], programs: str = "") -> None:
         assert run(SERVER, "pgrep -c redis-server || true") == "0"
         assert run(SPARE, f"redis-cli get owner; redis-cli -h {ADDRESS} set owner twin").split() == ["spare", "OK"]
         assert in_twin("hostname; redis-cli get owner").split() == ["node2", "twin"]
+        for where in ("", f"-h {ADDRESS}", f"-s {SOCKET}"):
+            assert run(SERVER, f"redis-cli {where} get owner") == "twin", where
+        assert "denied" in run(SERVER, f"runuser -u user -- redis-cli -s {SOCKET} ping 2>&1; true")
+        assert set(in_twin(PROFILES).splitlines()) >= set(profiles.splitlines())
+        assert "denied" in in_twin("! tac /etc/hostname 2>&1") and run(SPARE, "tac /etc/hostname")
+        with socket.create_connection((ADDRESS, 22), CLIENT_TIMEOUT) as login:
+            assert login.recv(4) == b"SSH-" and run(SERVER, f"ss -Htn sport 22 dport {login.getsockname()[1]}")
         in_twin("logger --tag twin a line")
         assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
         run(SERVER, "touch /run/may-return && systemctl start pmig-return")
@@ -155,14 +202,25 @@ def leave(command: str) -> None:
     assert "The work runs on node3" in run(SERVER, f"{command} --no-reboot --keep-twin"), journals()
 
 
+def echoes() -> None:
+    """The server answers datagrams at both of its addresses."""
+    for address in (f"UDP4:{ADDRESS}", f"UDP6:[{IPV6}]"):
+        until(0, f"echo datagram | socat - {address}:7601 | grep -x datagram")
+
+
 def conflicts() -> None:
     """What one side has changed is kept, and a file that both have changed stops the way back."""
-    command = prepare()
+    prepare()
     start_redis()
     pid = main_pid(SERVER, REDIS)
     run(SERVER, "mkdir -p /srv/site && cd /srv/site && for name in both home twin gone /var/log/site.log; do echo old >$name; done")
-    with pings() as times:
+    run(SERVER, f"ip address add {IPV6}/64 dev eth0 nodad && systemd-run --unit echo socat UDP6-RECVFROM:7601,fork PIPE")
+    run(0, "ip address add fd77::11/64 dev eth0 nodad")
+    echoes()
+    command = departure()
+    with pings(IPV6) as times:
         leave(command)
+        echoes()
         run(SERVER, "cd /srv/site && echo home | tee both home >>/var/log/site.log")
         in_twin("cd /srv/site && echo twin | tee both twin >>/var/log/site.log && rm gone")
         code, answer = try_pmigctl(SERVER, "reboot --recall")
@@ -170,6 +228,7 @@ def conflicts() -> None:
         is_answered(times)
         assert pmigctl(SERVER, "reboot --recall --prefer twin")["set_aside"] == ["/srv/site/both.pmig-home"]
         is_answered(times)
+        echoes()
     found = run(SERVER, "cd /srv/site && grep . *; cat /var/log/site.log; rm -r /srv/site /var/log/site.log").split()
     assert found == ["both:twin", "both.pmig-home:home", "home:home", "twin:twin", "old", "twin", "home"], found
     assert main_pid(SERVER, REDIS) == pid
@@ -177,8 +236,9 @@ def conflicts() -> None:
 
 def refusals() -> None:
     """Nothing is restarted for a twin that cannot be had, or that cannot restore all the work."""
-    command = prepare()
+    prepare()
     start_redis()
+    command = departure()
     pid = main_pid(SERVER, REDIS)
 
     def refuses(arguments: str) -> dict:
@@ -188,9 +248,10 @@ def refusals() -> None:
 
     with changed(SERVER, "mount -t tmpfs none /srv", "umount /srv"):
         assert codes(refuses("")) == {"twin-lacks"}
-    run(SERVER, f"{HERE}/make_root.sh /var/tmp/box sleep && tar -cC /var/tmp/box . | podman import - box")
-    with changed(SERVER, "env -u INVOCATION_ID podman run --detach --name idle box sleep infinity", "podman rm --force --time 0 idle"):
-        assert codes(answer := refuses("")) == {"twin-lacks"} and "AppArmor profile containers-default" in str(answer), answer
+    with changed(SPARE, "umount /sys/kernel/security", "mount -t securityfs securityfs /sys/kernel/security"):
+        assert codes(answer := refuses("")) == {"twin-lacks"} and "the spare has no AppArmor" in str(answer), answer
+    with changed(SPARE, f"mkdir {TWINS} && mount -t tmpfs -o size=50M none {TWINS}", f"umount {TWINS} && rmdir {TWINS}"):
+        assert "the largest directories are /usr/" in (message := refuses("")["error"]["message"]), message
     uid = run(SERVER, "id -u redis")
     with changed(SPARE, f"sed -i '1i eve:x:{uid}:100::/:/bin/bash' /etc/passwd", "sed -i 1d /etc/passwd"):
         assert codes(refuses("")) == {"twin-account"}
@@ -204,14 +265,18 @@ def refusals() -> None:
 
 def failures() -> None:
     """The twin outlives a reset of the spare. Once the server has taken its work back, the twin does not run again."""
-    command = prepare()
+    prepare()
     start_redis()
+    command = departure()
     run(SERVER, "redis-cli config set appendfsync always && redis-cli set place home")
     get = f"redis-cli -t 5 -h {ADDRESS} get place"
     leave(command)
     run(0, f"redis-cli -h {ADDRESS} set place twin")
     code, text = ask("run", SERVER, "pmigctl reboot --take-back")
     assert code != 0 and "is not lost" in text, text
+    with changed(SPARE, "systemctl stop pmig-agent", "systemctl start pmig-agent"):
+        code, text = ask("run", SERVER, "pmigctl reboot --take-back")
+        assert code != 0 and "the twin answers on eth0" in text, text
     ask("crash", SPARE)
     until(0, f"{get} | grep -x twin")
     assert run(SERVER, "pgrep -c redis-server || true") == "0"
@@ -219,6 +284,18 @@ def failures() -> None:
     outcome = await_return()
     assert outcome["kept"] == [f"{REDIS}.service"] and "has gone down meanwhile" in str(outcome["faults"]), outcome
     assert run(0, get) == "twin"
+    leave(command)
+    write(SERVER, UNLOAD, "[Service]\nExecStartPre=rmmod pmig\n")
+    hold_return()
+    with pings() as times:
+        ask("reboot", SERVER)
+        run(SERVER, f"rm {UNLOAD} && systemctl daemon-reload && nft flush ruleset && nft list table inet pmig-away")
+        # The twin would correct it within a moment.
+        hardware = run(SERVER, "cat /sys/class/net/eth0/address")
+        with changed(0, f"ip neighbour replace {ADDRESS} lladdr {hardware} dev eth0", f"ip neighbour del {ADDRESS} dev eth0"):
+            is_answered(times)
+        assert pmigctl(SERVER, "undrain --recall")["reboot"]["kept"] == [f"{REDIS}.service"]
+        is_answered(times)
     leave(command)
     run(0, f"redis-cli -h {ADDRESS} set place lost")
     ask("cut", SPARE)
@@ -235,7 +312,8 @@ if __name__ == "__main__":
     main(
         {
             "one_service": partial(reboots, [redis]),
-            "server": partial(reboots, [firewall, redis, timer, tmux, temporary_file, outgoing], "python3"),
+            "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
+            "server": partial(reboots, [firewall, redis, podman, timer, tmux, temporary_file, outgoing]),
         }
         | {scenario.__name__: scenario for scenario in (conflicts, refusals, failures)}
     )

@@ -50,6 +50,7 @@ impl Agent {
         visits::watch(self)?;
         mail::watch(self)?;
         spare::watch(self)?;
+        crate::reboot::recall::serve_local_clients(self);
         switchover::retry(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()

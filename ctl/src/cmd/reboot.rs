@@ -321,7 +321,8 @@ fn plan_and_reboot(
                         true => "It comes back at the next boot, or with `pmigctl reboot --recall`.",
                         false => "This host reboots, and then takes it back.",
                     };
-                    print!("The work runs on {spare}. {next}\n{}", Outcome::read()?.unwrap_or_default());
+                    let outcome = Outcome::read()?.context("the agent has left no result")?;
+                    print!("The work runs on {spare}. {next}\n{outcome}");
                 }
                 None => println!("The work is saved, and this host reboots."),
             },

@@ -130,8 +130,14 @@ impl Plan {
             table::size(self.free_bytes)
         )?;
         if let Some(twin) = self.twin {
-            let [bytes, free] = [twin.bytes + self.needed_bytes, twin.free_bytes].map(table::size);
-            return writeln!(out, "The twin needs up to {bytes} of the {free} free on the spare, less what --leave-dir names.");
+            let total = twin.bytes + self.needed_bytes;
+            let [bytes, free, speed] =
+                [total, twin.free_bytes, twin.bytes_per_second].map(table::size);
+            if twin.is_kept {
+                return writeln!(out, "The spare has an earlier copy, and {free} free. Both hosts read all files, and only changes are sent.");
+            }
+            let minutes = total.div_ceil(60 * twin.bytes_per_second.max(1));
+            return writeln!(out, "The twin needs up to {bytes} of the {free} free on the spare. The link sends that in {minutes} min, at {speed}/s.");
         }
         writeln!(
             out,

@@ -9,6 +9,7 @@ use crate::cli::reboot::RebootArgs;
 use crate::cli::reboot::TwinStep;
 use crate::cmd::context::Context;
 use crate::cmd::interrupt;
+use anyhow::Context as _;
 use humantime::format_duration;
 use pmig_agent::api::reboot::ReturnRequest;
 use pmig_agent::client::Client;
@@ -23,6 +24,20 @@ use pmig_twin::store::Twin;
 use pmig_twin::switch;
 use sd_notify::NotifyState;
 
+/// Has the agent bring the work back.
+pub(super) fn ask(context: &Context, request: ReturnRequest) -> anyhow::Result<Outcome> {
+    let agent = Client::connect(&context.socket)?;
+    interrupt::catch()?;
+    let (_guard, progress) = (
+        interrupt::guard(&agent)?,
+        Progress::new("returning", context.json),
+    );
+    let returned = agent.bring_back(request, |event| progress.show(event));
+    progress.finish();
+    returned?;
+    Outcome::read()?.context("the agent has left no result")
+}
+
 /// Brings the work back. It fails unless all of it runs on, or `--take-back` has started it.
 pub(super) fn bring_back(context: &Context, arguments: &RebootArgs) -> anyhow::Result<ExitStatus> {
     let request = ReturnRequest {
@@ -35,16 +50,7 @@ pub(super) fn bring_back(context: &Context, arguments: &RebootArgs) -> anyhow::R
     };
     // It reports a missing agent or missing privileges.
     Client::connect(&context.socket)?.status()?;
-    let (away, agent) = (Away::current()?, Client::connect(&context.socket)?);
-    interrupt::catch()?;
-    let (_guard, progress) = (
-        interrupt::guard(&agent)?,
-        Progress::new("returning", context.json),
-    );
-    let returned = agent.bring_back(request, |event| progress.show(event));
-    progress.finish();
-    returned?;
-    let outcome = Outcome::read()?.unwrap_or_default();
+    let (away, outcome) = (Away::current()?, ask(context, request)?);
     match away {
         _ if context.json => output::print_json("reboot", &outcome)?,
         Some(away) if arguments.twin.take_back => {

@@ -9,7 +9,10 @@ use crate::cmd::interrupt;
 use crate::cmd::recall_text;
 use crate::cmd::status;
 use crate::cmd::ties;
+use crate::cmd::twin;
 use anyhow::Context as _;
+use nix::unistd::geteuid;
+use pmig_agent::api::reboot::ReturnRequest;
 use pmig_agent::api::RecallReport;
 use pmig_agent::api::Recalled;
 use pmig_agent::api::RecalledWorkload;
@@ -17,6 +20,7 @@ use pmig_agent::client;
 use pmig_agent::client::Client;
 use pmig_agent::cordon::Cordon;
 use pmig_agent::cordon::Maintenance;
+use pmig_agent::reboot::away::Away;
 use pmig_agent::tickets::Tickets;
 use pmig_proto::printable;
 use pmig_proto::ExitStatus;
@@ -41,6 +45,15 @@ pub(super) fn run(
     is_dry: bool,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
+    let away = (recalls && geteuid().is_root()).then(Away::current);
+    let away = away.transpose()?.flatten();
+    let request = ReturnRequest {
+        winner: None,
+        takes_back: false,
+        accepted: accepted.to_vec(),
+    };
+    let returned = (away.is_some() && !is_dry).then(|| twin::ask(context, request));
+    let returned = returned.transpose()?;
     let state = context::state_directory();
     let (maintenance, cordon) = (Maintenance::of(&state), Cordon::of(&context.socket));
     let lift = || io::Result::Ok(maintenance.end()? | cordon.lift()?);
@@ -68,6 +81,9 @@ pub(super) fn run(
             result["workloads"] = json!(workloads);
             result["notes"] = json!(notes);
         }
+        if let Some(away) = &away {
+            (result["twin_on"], result["reboot"]) = (json!(away.spare), json!(returned));
+        }
         output::print_json("undrain", result)?;
     } else {
         let mut out = io::stdout().lock();
@@ -77,7 +93,16 @@ pub(super) fn run(
             false if !recalls => writeln!(out, "this host was not drained")?,
             false => {}
         }
-        if recalls {
+        match (&away, &returned) {
+            (_, Some(outcome)) => write!(out, "The work is back from its twin.\n{outcome}")?,
+            (Some(away), _) => writeln!(
+                out,
+                "The work would come back from its twin on {}.",
+                away.spare
+            )?,
+            _ => {}
+        }
+        if recalls && (away.is_none() || !recalled.is_empty() || !workloads.is_empty()) {
             recall_text::write(&mut out, &report, is_dry, verbose)?;
         }
     }
@@ -87,7 +112,8 @@ pub(super) fn run(
             note_displaced(&state, &workload.name);
         }
     }
-    let are_back = recalled.iter().all(|job| job.result.is_ok())
+    let are_back = returned.is_none_or(|outcome| outcome.is_whole())
+        && recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
     Ok(match are_back {
         true => ExitStatus::Success,

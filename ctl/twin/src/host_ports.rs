@@ -60,10 +60,15 @@ impl HostPorts {
         others
     }
 
-    /// Returns them as the value of `ip_local_reserved_ports`.
-    pub(crate) fn as_reserved(&self) -> String {
-        let bound = String::from_iter(self.bound.iter().map(|port| format!("{port},")));
-        format!("{bound}{}-{}", EPHEMERAL.start(), EPHEMERAL.end())
+    /// Lists them with commas and ranges.
+    pub(crate) fn as_list(&self) -> String {
+        let kept = Vec::from_iter((0..=u16::MAX).filter(|port| self.contains(*port)));
+        let runs = kept.chunk_by(|one, next| one + 1 == *next);
+        let shown = runs.map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        });
+        Vec::from_iter(shown).join(",")
     }
 }
 

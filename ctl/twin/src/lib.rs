@@ -23,8 +23,10 @@ pub mod snapshot;
 
 pub mod bounce;
 pub mod merge;
+pub mod room;
 pub mod store;
 
+pub mod apparmor;
 pub mod segment;
 
 pub mod machine;

@@ -3,7 +3,11 @@
 //!
 //! The twin shares the spare's kernel, and must start no second copy of anything. So its boot starts only what is listed here: the
 //! targets of systemd lose their other dependencies, while each unit stays enabled and can be started.
+//!
+//! It has no user namespace. Only root of the initial one can open `/proc/PID/map_files`, as a checkpoint does (fs/proc/base.c), and
+//! see the `trusted.` attributes that the layers of the server's containers have (fs/xattr.c).
 
+use crate::apparmor::SECURITYFS;
 use crate::file_systems::USED_BY_THE_SPARE;
 use crate::inside;
 use crate::segment;
@@ -12,15 +16,21 @@ use crate::store::Twin;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::setns;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
+use rustix::fs::Mode;
+use rustix::fs::OFlags;
+use rustix::fs::ResolveFlags;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
@@ -110,8 +120,8 @@ impl Twin {
             .replace('\n', "; ")
     }
 
-    /// Returns the path by which the spare reaches `path` in the running twin.
-    pub fn reach(&self, path: &str) -> io::Result<PathBuf> {
+    /// Opens the file at `path` in the running twin, without following a symlink of its users. `O_PATH` is all that it allows.
+    pub fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
         let leader = command::run(&[
             "machinectl",
             "show",
@@ -120,7 +130,20 @@ impl Twin {
             "--",
             &self.name,
         ])?;
-        Ok(format!("/proc/{}/root{path}", leader.trim()).into())
+        let root = fs::File::open(procfs::path::of(leader.trim(), "root"))?;
+        let (flags, how) = (
+            OFlags::PATH | OFlags::CLOEXEC,
+            ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS,
+        );
+        Ok(rustix::fs::openat2(root, path, flags, Mode::empty(), how)?)
+    }
+
+    /// Runs `work` in its network namespace.
+    pub fn in_network<T: Send>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        setns::within(fs::File::open(segment::namespace_of(self))?.as_fd(), work)
     }
 
     fn stop_unit(unit: &str) -> io::Result<()> {
@@ -154,6 +177,7 @@ impl Twin {
     /// Takes it off the network, after [`Self::stop`].
     pub fn unplug(&self) -> io::Result<()> {
         Self::stop_unit(&self.switch_unit())?;
+        self.unload_policy()?;
         segment::remove(self)
     }
 
@@ -222,6 +246,9 @@ impl Twin {
             if self.locate(&server.file_systems, point).try_exists()? {
                 nspawn.arg("--inaccessible").arg(point);
             }
+        }
+        if self.enter_policy_at_exec()? {
+            nspawn.arg(bind(SECURITYFS.as_ref(), SECURITYFS.as_ref(), true));
         }
         Err(nspawn
             .args(["systemd.unit=pmig-twin.target", "fstab=no", "luks=no"])

@@ -4,6 +4,7 @@
 use crate::frames;
 use crate::frames::Content;
 use crate::frames::Frame;
+use crate::frames::Mac;
 use crate::frames::BROADCAST;
 use crate::ip;
 use crate::links::show_mac;
@@ -31,7 +32,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long the server may take to answer a probe, and how often that is repeated.
+/// How long the other host may take to answer a probe, and how often that is repeated.
 const PROBE_LIMIT: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -48,24 +49,32 @@ pub fn is_shared(link: &Link, uplink: &Link) -> io::Result<bool> {
         return Ok(false);
     };
     let mac = mac_beside(link.mac);
+    let request = frames::arp_request(BROADCAST, mac, Ipv4Addr::UNSPECIFIED, target);
+    is_answered(uplink.index, [mac, link.mac], &request)
+}
+
+/// On the server: returns whether the twin's switch answers on `link`, whose interface has this `index` now.
+pub fn has_twin(link: &Link, index: u32) -> io::Result<bool> {
+    let (twin, none) = (mac_beside(link.mac), Ipv4Addr::UNSPECIFIED);
+    let request = frames::arp_request(twin, link.mac, none, none);
+    is_answered(index, [link.mac, twin], &request)
+}
+
+/// Sends a `request` of ARP as the station `own`, until the `other` answers.
+fn is_answered(index: u32, [own, other]: [Mac; 2], request: &[u8]) -> io::Result<bool> {
     let (socket, deadline) = (
-        PacketSocket::station(uplink.index, mac)?,
+        PacketSocket::station(index, own)?,
         Deadline::after(PROBE_LIMIT),
     );
     let mut buffer = [0; 256];
     loop {
-        socket.send(&frames::arp_request(
-            BROADCAST,
-            mac,
-            Ipv4Addr::UNSPECIFIED,
-            target,
-        ));
+        socket.send(request);
         if !deadline.pause(PROBE_INTERVAL) {
             return Ok(false);
         }
         while let Some((length, _)) = socket.receive(&mut buffer)? {
             if let Some(frame) = Frame::new(&mut buffer[..length])
-                && (frame.source(), frame.destination()) == (link.mac, mac)
+                && (frame.source(), frame.destination()) == (other, own)
                 && matches!(frame.content(), Content::Resolution(_))
             {
                 return Ok(true);
@@ -147,7 +156,7 @@ pub(crate) fn connect(twin: &Twin, server: &Server, uplinks: &[&Link]) -> io::Re
             let taps = open()?;
             ip::run("link set lo up")?;
             let reserved = procfs::path::sysctl("net/ipv4/ip_local_reserved_ports");
-            fs::write(reserved, server.ports.as_reserved())?;
+            fs::write(reserved, server.ports.as_list())?;
             for (link, uplink) in server.links.iter().zip(uplinks) {
                 configure(link, uplink)?;
             }

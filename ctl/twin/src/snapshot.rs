@@ -9,7 +9,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::xattr;
 use serde::Deserialize;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::fs;
 use std::fs::Metadata;
 use std::io;
@@ -48,9 +47,9 @@ struct Entry {
     version: (u64, i64),
 }
 
-/// The entries of a tree, by their relative paths. A directory sorts before its entries.
+/// The entries of a tree, sorted by their relative paths, and so each directory before its entries.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Snapshot(BTreeMap<Vec<u8>, Entry>);
+pub struct Snapshot(Vec<(Box<[u8]>, Entry)>);
 
 fn nanoseconds(seconds: i64, rest: i64) -> i64 {
     seconds.wrapping_mul(1_000_000_000).wrapping_add(rest)
@@ -107,61 +106,90 @@ impl Attributes {
     }
 }
 
-impl Snapshot {
-    /// Lists what is below `part` of the tree at `root`, but for the paths that `is_ignored`. A tree that changes meanwhile gives
-    /// an estimate.
-    pub fn take(root: &Path, part: &[u8], is_ignored: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
-        let (mut entries, mut pending) = (BTreeMap::new(), vec![part.to_vec()]);
-        while let Some(directory) = pending.pop() {
-            let names = match fs::read_dir(root.join(path_of(&directory))) {
-                Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
-                names => names.unless_gone()?,
-            };
-            for entry in names.into_iter().flatten() {
-                let entry = entry?;
-                let path = path_of(&directory).join(entry.file_name());
-                let path = path.into_os_string().into_encoded_bytes();
-                if is_ignored(&path) {
-                    continue;
-                }
-                let Some(inode) = entry.metadata().unless_gone()? else {
-                    continue;
-                };
-                let mut version = (inode.ino(), ctime_ns(&inode));
-                if inode.is_dir() {
-                    pending.push(path.clone());
-                    version = (0, 0);
-                }
-                let attributes = Attributes::of(&inode, &entry.path())?;
-                entries.insert(
-                    path,
-                    Entry {
-                        attributes,
-                        version,
-                    },
-                );
+/// Visits what is below `part` of the tree at `root`, but for the paths that `is_ignored`.
+fn walk(
+    root: &Path,
+    part: &[u8],
+    is_ignored: &dyn Fn(&[u8]) -> bool,
+    mut visit: impl FnMut(&[u8], Entry),
+) -> io::Result<()> {
+    let mut pending = vec![part.to_vec()];
+    while let Some(mut path) = pending.pop() {
+        let names = match fs::read_dir(root.join(path_of(&path))) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
+            names => names.unless_gone()?,
+        };
+        path.extend((!path.is_empty()).then_some(b'/'));
+        let length = path.len();
+        for entry in names.into_iter().flatten() {
+            let entry = entry?;
+            path.truncate(length);
+            path.extend_from_slice(entry.file_name().as_encoded_bytes());
+            if is_ignored(&path) {
+                continue;
             }
+            let Some(inode) = entry.metadata().unless_gone()? else {
+                continue;
+            };
+            let mut version = (inode.ino(), ctime_ns(&inode));
+            if inode.is_dir() {
+                pending.push(path.clone());
+                version = (0, 0);
+            }
+            let attributes = Attributes::of(&inode, &entry.path())?;
+            visit(
+                &path,
+                Entry {
+                    attributes,
+                    version,
+                },
+            );
         }
+    }
+    Ok(())
+}
+
+impl Snapshot {
+    /// Lists what is below `part` of the tree at `root`, but for the paths that `is_ignored`.
+    pub fn take(root: &Path, part: &[u8], is_ignored: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
+        let mut entries = Vec::<(Box<[u8]>, _)>::new();
+        walk(root, part, is_ignored, |path, entry| {
+            entries.push((path.into(), entry))
+        })?;
+        entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         Ok(Self(entries))
     }
 
     /// Returns its paths.
     pub fn into_paths(self) -> impl Iterator<Item = Vec<u8>> {
-        self.0.into_keys()
+        self.0.into_iter().map(|(path, _)| path.into())
     }
 
-    /// Returns the changes from `base` to it, sorted by path.
-    pub fn changes_since(&self, base: &Self) -> Vec<Change> {
-        let added = self.0.keys().filter(|path| !base.0.contains_key(*path));
-        let mut changes = Vec::from_iter(base.0.keys().chain(added).filter_map(|path| {
-            let [then, now] = [base, self].map(|snapshot| snapshot.0.get(path));
-            (then != now).then(|| Change {
-                path: path.clone(),
-                base: then.map(|entry| entry.attributes),
-                now: now.map(|entry| entry.attributes),
-            })
-        }));
+    /// Returns what has changed since in the tree at `root`, sorted by path. A tree that changes meanwhile gives an estimate.
+    pub fn changes(
+        &self,
+        root: &Path,
+        is_ignored: &dyn Fn(&[u8]) -> bool,
+    ) -> io::Result<Vec<Change>> {
+        let (mut changes, mut is_seen) = (Vec::new(), vec![false; self.0.len()]);
+        let change = |path: &[u8], [base, now]: [Option<Entry>; 2]| Change {
+            path: path.to_vec(),
+            base: base.map(|entry| entry.attributes),
+            now: now.map(|entry| entry.attributes),
+        };
+        walk(root, b"", is_ignored, |path, now| {
+            let index = self.0.binary_search_by(|(own, _)| (**own).cmp(path)).ok();
+            let base = index.map(|index| {
+                is_seen[index] = true;
+                self.0[index].1
+            });
+            changes.extend((base != Some(now)).then(|| change(path, [base, Some(now)])));
+        })?;
+        let deleted = self.0.iter().zip(is_seen).filter(|(_, is_seen)| !is_seen);
+        changes.extend(deleted.map(|((path, base), _)| change(path, [Some(*base), None])));
         changes.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-        changes
+        // A directory that changes meanwhile may list a name twice.
+        changes.dedup_by(|next, one| next.path == one.path);
+        Ok(changes)
     }
 }

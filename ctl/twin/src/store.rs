@@ -130,6 +130,11 @@ fn stays_in_twin(path: &Path) -> bool {
         || is_active_journal
 }
 
+/// Returns [`stays_in_twin`] for the relative paths of `tree`.
+fn is_ignored(tree: &Tree) -> impl Fn(&[u8]) -> bool {
+    |path| stays_in_twin(&tree.point.join(path_of(path)))
+}
+
 impl Twin {
     /// Refers to that of the node `name`.
     pub fn of(name: &str) -> io::Result<Self> {
@@ -254,8 +259,7 @@ impl Twin {
 
     /// Lists what the way back may need of `tree`, below its `part`.
     pub fn snapshot(&self, tree: &Tree, part: &[u8]) -> io::Result<Snapshot> {
-        let is_ignored = |path: &[u8]| stays_in_twin(&tree.point.join(path_of(path)));
-        Snapshot::take(&self.root_of(tree), part, &is_ignored)
+        Snapshot::take(&self.root_of(tree), part, &is_ignored(tree))
     }
 
     /// Records its files as those of the departure.
@@ -275,7 +279,8 @@ impl Twin {
 
     /// Returns the changes of each writable tree since `base`.
     pub fn changes(&self, all: &FileSystems, base: &[Snapshot]) -> io::Result<Vec<Vec<Change>>> {
-        let of_tree = |(tree, base)| Ok(self.snapshot(tree, b"")?.changes_since(base));
+        let of_tree =
+            |(tree, base): (&Tree, &Snapshot)| base.changes(&self.root_of(tree), &is_ignored(tree));
         all.writable().zip(base).map(of_tree).collect()
     }
 

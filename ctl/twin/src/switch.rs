@@ -97,6 +97,11 @@ impl Port<'_> {
             frame.destination() == self.mac,
         );
         match frame.content() {
+            // The probe of `segment::has_twin`.
+            Content::Resolution(address) if is_from_server && address.is_unspecified() => {
+                frame.pass_on(self.link.mac);
+                self.wire.send(frame.bytes());
+            }
             Content::Resolution(_) if is_from_server => {}
             Content::Resolution(address) => {
                 if self.link.locals().any(|own| own == address) {

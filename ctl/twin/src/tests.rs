@@ -189,10 +189,7 @@ impl Trip {
 
     /// Takes the way back. The twin does `meanwhile` between two rounds. Returns the conflicts, which leave home as it was.
     fn come_back(&self, meanwhile: &[Act], winner: Option<Side>) -> io::Result<Vec<PathBuf>> {
-        let changes = || {
-            Snapshot::take(self.twin.path(), b"", &|_| false)
-                .map(|now| now.changes_since(&self.base))
-        };
+        let changes = || self.base.changes(self.twin.path(), &|_| false);
         self.merge.seed(&changes()?)?;
         let source = Source::new(File::open(&self.twin)?.into(), self.twin.path()).only_wanted();
         let mut acts = [&[][..], meanwhile].into_iter();

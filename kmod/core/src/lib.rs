@@ -24,6 +24,7 @@
 
 pub mod admission;
 pub mod aio;
+pub mod apparmor;
 pub mod commit;
 pub mod feature;
 pub mod inet;

@@ -90,11 +90,13 @@ pub(crate) fn of_task<'a>(task: &Task, which: OfTask, buffer: &'a mut [u8]) -> R
     let _guard = rcu::read_lock();
     // SAFETY: The task keeps its blob, and labels are freed after a grace period (`aa_label_kref()`).
     unsafe {
-        let label = match task_place(blobs, task, which) {
-            Some(place) => LabelId::of(place.read_volatile()),
-            None => blobs.unless_unconfined(LabelId::of_task(task.as_ptr())),
-        };
-        name::of(label, buffer)
+        match task_place(blobs, task, which) {
+            Some(place) => name::of(LabelId::of(place.read_volatile()), buffer),
+            None => name::if_confined(
+                blobs.unless_unconfined(LabelId::of_task(task.as_ptr())),
+                buffer,
+            ),
+        }
     }
 }
 
@@ -124,7 +126,7 @@ pub(crate) fn of_file<'a>(file: &FileRef, which: OfFile, buffer: &'a mut [u8]) -
     let _guard = rcu::read_lock();
     // SAFETY: The file keeps the place, and labels are freed after a grace period (`aa_label_kref()`).
     unsafe {
-        name::of(
+        name::if_confined(
             blobs.unless_unconfined(LabelId::of(place.read_volatile())),
             buffer,
         )

@@ -53,7 +53,8 @@ fn listen(rig: &Rig, socket: &Path) -> Result<()> {
     ensure!(UnixStream::connect(socket).is_err(), "they are up already");
     children::end_on_signals()?;
     let builder = Builder::new(Shape::default().stock())
-        .guests(std::env::var("PMIG_SERVERS").map_or(Ok(2), |count| count.parse())?);
+        .guests(std::env::var("PMIG_SERVERS").map_or(Ok(2), |count| count.parse())?)
+        .memory_mib(std::env::var("PMIG_MIB").map_or(Ok(1024), |size| size.parse())?);
     let cluster = &builder.logs(rig.fresh_logs("servers")?).boot()?;
     cluster.mark_logs()?;
     let nested = std::env::var("PMIG_NESTED").unwrap_or_default();

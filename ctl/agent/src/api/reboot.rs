@@ -59,10 +59,14 @@ pub struct ReturnRequest {
 /// The room that a twin needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TwinPlan {
-    /// What the server's file systems hold, with the paths that the twin does not get.
+    /// At most so many bytes of the server's file systems.
     pub bytes: u64,
     /// What is free on the spare.
     pub free_bytes: u64,
+    /// How fast the link to the spare is.
+    pub bytes_per_second: u64,
+    /// Whether the spare has an earlier copy, so that only changes are sent.
+    pub is_kept: bool,
 }
 
 /// Saves the server's work for its next boot.

@@ -4,6 +4,7 @@
 
 use crate::reboot::record::mapped;
 use pmig_proto::MigrationId;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::FENCES;
 use pmig_sys::atomic_file::sync_directory;
@@ -65,6 +66,9 @@ pub struct Away {
     pub(super) server: Server,
     /// The units besides the saved work that must not run on both hosts: timers, sockets and container engines.
     pub(super) paused: Vec<String>,
+    /// Where this host's own programs have reached the work.
+    #[serde(default)]
+    pub(super) listeners: Vec<Port>,
     pub(super) accepted: Vec<String>,
     pub(super) keeps_twin: bool,
     /// Whether the twin has said that it runs the work.
@@ -156,6 +160,9 @@ pub fn pass_packets_on(ready: impl FnOnce()) -> io::Result<()> {
     for link in &server.links {
         twin.extend(link.locals().map(|address| (address, mac_beside(link.mac))));
     }
+    let _table = (!Path::new("/sys/module/pmig").try_exists()?)
+        .then(|| bounce::discard_without_module(twin.keys().copied(), &server.ports))
+        .transpose()?;
     bounce::run(&twin, &server.ports, ready)
 }
 

@@ -30,6 +30,10 @@ use pmig_twin::store::Server;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
+use std::io;
+use std::io::Read;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
 /// Bounds the bytes of one message of a list of changes, besides one path.
 const LIST_BYTES: usize = 512 << 10;
@@ -39,7 +43,10 @@ const LIST_BYTES: usize = 512 << 10;
 pub(super) enum Call {
     /// Whether the spare could run a twin of this server, whose work has these UIDs and user names ([`Checked`]).
     Check(Server, Vec<(u32, Option<String>)>),
-    /// Replicates the server, whose agent has this port (nothing; the rounds; and to a last message, nothing once all is durable).
+    /// Times the link (to the bytes that follow, nothing).
+    Probe,
+    /// Replicates the server, whose agent has this port (to the bytes of its AppArmor policy, nothing; the rounds; and to a last
+    /// message, nothing once all is durable).
     Copy(MigrationId, Server, u16),
     /// Hands the work over ([`Fate`]).
     Start(MigrationId, Server),
@@ -50,10 +57,20 @@ pub(super) enum Call {
     /// Takes the work back to a host with these facts, and these accepted risks (whether the twin has gone down; the rounds; the
     /// final list; and to one more message, nothing once the server is the owner).
     Fetch(MigrationId, Vec<u8>, Vec<String>),
+    /// Connects a [local client](super::local_clients) in the twin (its data).
+    Connect(MigrationId, LocalClient),
     /// Deletes a twin that does not own the work (nothing).
     Discard(MigrationId),
     /// Of the spare: whether the server still counts on the twin of this trip (a `bool`).
     IsAway(MigrationId),
+}
+
+/// What a program on the server has connected to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum LocalClient {
+    Tcp(SocketAddr),
+    /// With its UID and GID.
+    Unix(PathBuf, [u32; 2]),
 }
 
 /// What a spare says of itself.
@@ -61,6 +78,9 @@ pub(super) enum Call {
 pub(super) struct Checked {
     pub(super) facts: Vec<u8>,
     pub(super) free_bytes: u64,
+    /// Whether it has files of an earlier twin, which the copy reuses.
+    pub(super) has_files: bool,
+    pub(super) has_apparmor: bool,
     pub(super) obstacles: Vec<ObstacleReport>,
     /// The links of the server whose segments it is not on.
     pub(super) unshared: Vec<String>,
@@ -111,6 +131,22 @@ pub(super) fn receive<T: Serialize + DeserializeOwned>(
     read_body::<Answer<T>>(from)?.0.map_err(Failure::sanitized)
 }
 
+/// Sends `bytes` of any length.
+pub(super) fn send_bytes(to: &mut dyn Connection, bytes: &[u8]) -> Result<(), Failure> {
+    send(to, bytes.len() as u64)?;
+    to.write_all(bytes).map_err(failed)
+}
+
+/// Receives what [`send_bytes`] has sent.
+pub(super) fn receive_bytes(from: &mut dyn Connection) -> Result<Vec<u8>, Failure> {
+    let (length, mut bytes) = (receive::<u64>(from)?, Vec::new());
+    let read = from.take(length).read_to_end(&mut bytes).map_err(failed)?;
+    match read as u64 == length {
+        true => Ok(bytes),
+        false => Err(failed(io::ErrorKind::UnexpectedEof.into())),
+    }
+}
+
 /// Sends the changes of each tree, in parts of which the last is empty.
 pub(super) fn send_changes(to: &mut dyn Connection, trees: &[Vec<Change>]) -> Result<(), Failure> {
     for mut rest in trees.iter().map(Vec::as_slice) {
@@ -151,6 +187,6 @@ pub(super) fn receive_changes(
 }
 
 /// Returns the failure for an error of the twin's files, network or units.
-pub(super) fn failed(error: std::io::Error) -> Failure {
+pub(super) fn failed(error: io::Error) -> Failure {
     system_error("the twin")(error)
 }

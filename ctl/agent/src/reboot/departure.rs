@@ -6,10 +6,8 @@ use crate::agent::Agent;
 use crate::api::reboot::Ending;
 use crate::api::reboot::RebootPlan;
 use crate::api::reboot::RebootRequest;
-use crate::api::reboot::TwinPlan;
 use crate::api::reboot::Via;
 use crate::clock::realtime_ns;
-use crate::host::common::members;
 use crate::migrate::data::replication_failure;
 use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
@@ -20,8 +18,8 @@ use crate::reboot::away::RETURN_UNIT;
 use crate::reboot::calls;
 use crate::reboot::calls::failed;
 use crate::reboot::calls::Call;
-use crate::reboot::calls::Checked;
 use crate::reboot::calls::Fate;
+use crate::reboot::local_clients;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::recall;
 use crate::reboot::record;
@@ -33,24 +31,20 @@ use crate::reboot::rounds;
 use crate::reboot::save;
 use crate::reboot::server::running_work;
 use crate::reboot::server::Description;
-use crate::risks;
-use nix::unistd::User;
-use pmig_core::obstacle::surroundings::TWIN_LACKS;
-use pmig_host::found::Found;
-use pmig_host::process::ProcessFacts;
+use crate::reboot::twin_plan::address_of;
+use crate::reboot::twin_plan::check;
+use crate::reboot::twin_plan::processes;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
-use pmig_net::transport::address::DEFAULT_PORT;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
-use pmig_proto::Role;
 use pmig_replica::Control;
 use pmig_replica::Sender;
 use pmig_resources::data::open_files;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager::Manager;
@@ -59,12 +53,11 @@ use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
+use pmig_twin::apparmor::Policy;
 use pmig_twin::file_systems::Tree;
 use pmig_twin::host_ports::HostPorts;
-use pmig_twin::links::Link;
 use pmig_twin::merge::Merge;
 use pmig_twin::store::Server;
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::process::Command;
@@ -73,109 +66,6 @@ use std::time::Duration;
 
 /// How long the killed work may take to close its files.
 const EXIT_LIMIT: Duration = Duration::from_secs(120);
-
-fn address_of(via: &Via) -> Result<PeerAddress, Failure> {
-    let unknown = |text: String| Failure::new(FailureCode::UnknownHost, text);
-    match PeerAddress::parse(&via.spare, DEFAULT_PORT) {
-        Ok(address) if address.is_by_ssh() => Err(unknown(
-            "a spare must be a member of the cluster: see `pmigctl trust`".into(),
-        )),
-        address => address.map_err(|error| unknown(error.to_string())),
-    }
-}
-
-/// Returns the processes of the work that has not ended meanwhile.
-fn processes(request: &RebootRequest) -> Vec<u32> {
-    request
-        .work
-        .iter()
-        .flat_map(|work| members(&work.target).unwrap_or_default())
-        .collect()
-}
-
-/// Asks the spare, and drops from `own` the links that it does not share.
-fn check(
-    agent: &Agent,
-    request: &RebootRequest,
-    via: &Via,
-    own: &mut Description,
-) -> Result<Checked, Failure> {
-    let (mut uids, mut profiles) = (BTreeSet::new(), BTreeSet::new());
-    for pid in processes(request) {
-        let label = pmig_sys::process::apparmor_label(pid).map_err(failed)?;
-        profiles.extend(label.map(|label| format!("the AppArmor profile {label}")));
-        uids.extend(
-            ProcessFacts::read(pid)
-                .map_err(failed)?
-                .map(|process| process.uid),
-        );
-    }
-    let account = |uid: u32| Ok((uid, User::from_uid(uid.into())?.map(|user| user.name)));
-    let accounts = uids
-        .into_iter()
-        .map(account)
-        .collect::<io::Result<_>>()
-        .map_err(failed)?;
-    let mut checked: Checked = calls::ask(
-        agent,
-        &address_of(via)?,
-        &Call::Check(own.server.clone(), accounts),
-    )?;
-    own.server
-        .links
-        .retain(|link| !checked.unshared.contains(&link.name));
-    if own.server.links.is_empty() {
-        let text = format!(
-            "{} cannot take over this host's addresses: choose a spare in the same IPv4 subnet, on a network that allows it a second \
-             Ethernet address",
-            via.spare
-        );
-        return Err(Failure::new(FailureCode::NotMovable, text));
-    }
-    let unshared = checked
-        .unshared
-        .iter()
-        .map(|name| format!("the addresses of {name}, a network that the spare is not on"));
-    let lacking = own.lacking.iter().cloned().chain(unshared).chain(profiles);
-    checked
-        .obstacles
-        .extend(lacking.map(|object| Found::new(&TWIN_LACKS, object).report()));
-    checked
-        .obstacles
-        .extend(agent.machine.compare(&checked.facts, Role::Source)?);
-    risks::enforce(&mut checked.obstacles, Some(&request.accepted), &[]);
-    checked.obstacles.retain(ObstacleReport::refuses);
-    match checked.obstacles.is_empty() {
-        true => Ok(checked),
-        false => Err(Failure {
-            message: format!("{} cannot run a twin of this host", via.spare),
-            ..Failure::not_movable(checked.obstacles)
-        }),
-    }
-}
-
-/// Runs the checks of a reboot through a spare.
-pub(super) fn plan(
-    agent: &Agent,
-    request: &RebootRequest,
-    via: &Via,
-    cancel: &Cancel,
-) -> Result<RebootPlan, Failure> {
-    save::require_none()?;
-    let mut own = Description::of_host(via).map_err(failed)?;
-    let Checked {
-        facts, free_bytes, ..
-    } = check(agent, request, via, &mut own)?;
-    let trees = own.server.file_systems.trees.iter();
-    let bytes = trees
-        .map(Tree::used_bytes)
-        .sum::<io::Result<_>>()
-        .map_err(failed)?;
-    Ok(RebootPlan {
-        twin: Some(TwinPlan { bytes, free_bytes }),
-        ..save::plan(agent, request, Some(&facts), cancel)?
-    })
-}
 
 /// Moves the work into a twin, and then carries out `ending`. After a failure it runs here, unless the failure says otherwise.
 pub(super) fn run(
@@ -197,6 +87,7 @@ pub(super) fn run(
         &address,
         &Call::Copy(trip, own.server.clone(), agent.port()),
     )?;
+    calls::send_bytes(connection.as_mut(), &own.policy.to_bytes().map_err(failed)?)?;
     calls::receive::<()>(connection.as_mut())?;
     let mut away = Away {
         trip,
@@ -210,6 +101,7 @@ pub(super) fn run(
         departed_ns: 0,
         server: own.server,
         paused: Vec::new(),
+        listeners: Vec::new(),
         accepted: request.accepted.clone(),
         keeps_twin: via.keeps_twin,
         has_arrived: false,
@@ -217,17 +109,20 @@ pub(super) fn run(
     };
     let copied = copy(
         agent,
-        (request, via),
+        (request, via, &own.policy),
         &mut away,
         connection.as_mut(),
         (cancel, observer),
     );
     drop(connection);
     match copied.and_then(|()| hand_over(agent, &mut away)) {
-        Ok(outcome) => outcome
-            .write()
-            .and_then(|()| save::end(ending))
-            .map_err(failed),
+        Ok(outcome) => {
+            recall::serve_local_clients(agent);
+            outcome
+                .write()
+                .and_then(|()| save::end(ending))
+                .map_err(failed)
+        }
         Err(failure) if away.stage != Stage::Home => {
             fence::queue_start(RETURN_UNIT).map_err(failed)?;
             let text = format!(
@@ -255,7 +150,7 @@ pub(super) fn run(
 /// Gives the spare all files, with the saved work among them.
 fn copy(
     agent: &Agent,
-    (request, via): (&RebootRequest, &Via),
+    (request, via, policy): (&RebootRequest, &Via, &Policy),
     away: &mut Away,
     connection: &mut dyn Connection,
     (cancel, observer): (&Cancel, Observer<'_>),
@@ -273,7 +168,8 @@ fn copy(
     observer(Progress::Phase("copying the files".into()));
     let mut sender =
         Sender::start(stream, sources, control.clone()).map_err(replication_failure)?;
-    let open_files = |_: &mut Sender<'_>| open_files::of_running(&processes(request));
+    let open_files =
+        |_: &mut Sender<'_>| open_files::of_running(&processes(request).map_err(io::Error::other)?);
     let before = rounds::around(
         (&mut sender, &control),
         open_files,
@@ -281,31 +177,25 @@ fn copy(
         || {
             drop(guard);
             // The copy may have taken hours.
-            let now = Description::of_host(via).map_err(failed)?;
-            if now.server.file_systems.mounts != away.server.file_systems.mounts {
+            let mut now = Description::of_host(via).map_err(failed)?;
+            let file_systems = away.server.file_systems.clone();
+            if now.server.file_systems.mounts != file_systems.mounts || now.policy != *policy {
                 return Err(Failure::new(
                     FailureCode::Busy,
-                    "this host's mounts have changed during the copy: try again",
+                    "this host's mounts or AppArmor profiles have changed during the copy: try again",
                 ));
             }
-            let is_shared = |link: &Link| {
-                away.server
-                    .links
-                    .iter()
-                    .any(|shared| shared.name == link.name)
+            let work = (agent.options.list_work)(request).map_err(failed)?;
+            let current = RebootRequest {
+                work,
+                ..request.clone()
             };
-            let links = now
-                .server
-                .links
-                .iter()
-                .filter(|link| is_shared(link))
-                .cloned()
-                .collect();
+            check(agent, &current, via, &mut now)?;
             away.server = Server {
-                file_systems: away.server.file_systems.clone(),
-                links,
+                file_systems,
                 ..now.server
             };
+            away.listeners = local_clients::listeners().map_err(failed)?;
             away.paused = now.paused;
             away.advance(Stage::Home).map_err(failed)?;
             let before = running_work().map_err(failed)?;
@@ -370,6 +260,9 @@ fn stand_back(away: &mut Away, before: &[String]) -> io::Result<()> {
     away.server.work = of_system.chain(away.paused.iter().cloned()).collect();
     // These have their fences already.
     away.paused.retain(|unit| !is_saved(unit));
+    let left = local_clients::listeners()?;
+    let stays = |port: &Port| left.iter().any(|own| own.subject() == port.subject());
+    away.listeners.retain(|port| !stays(port));
     away.server.ports = HostPorts::of_host(
         &commit
             .ports

@@ -20,12 +20,15 @@ mod calls;
 mod server;
 
 pub mod boot;
+mod local_clients;
 mod rounds;
 
-mod recall;
+pub(crate) mod recall;
 pub(crate) mod resume;
 pub mod save;
 pub(crate) mod spare;
+
+mod twin_plan;
 
 mod departure;
 

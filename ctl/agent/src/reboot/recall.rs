@@ -14,6 +14,7 @@ use crate::reboot::calls;
 use crate::reboot::calls::failed;
 use crate::reboot::calls::Call;
 use crate::reboot::calls::Fate;
+use crate::reboot::local_clients;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::record::DIRECTORY;
 use pmig_core::obstacle::surroundings::TWIN_CONFLICT;
@@ -36,6 +37,7 @@ use pmig_sys::kernel::Device;
 use pmig_twin::merge::Merge;
 use pmig_twin::merge::Side;
 use pmig_twin::merge::Step;
+use pmig_twin::segment;
 use pmig_twin::snapshot::Change;
 use std::io;
 use std::path::Path;
@@ -75,6 +77,36 @@ fn merges(away: &Away) -> io::Result<Vec<Merge>> {
         .collect()
 }
 
+/// Lets this host's programs reach the work, if that is away.
+pub(crate) fn serve_local_clients(agent: &Agent) {
+    let serve = || {
+        let away = Away::read().map_err(failed)?;
+        if let Some(away) = away.filter(|away| away.stage == Stage::Away) {
+            local_clients::open(agent, address_of(&away)?, away.trip, &away.listeners);
+        }
+        Ok::<(), Failure>(())
+    };
+    if let Err(failure) = serve() {
+        tracing::error!(%failure, "local clients do not reach the twin");
+    }
+}
+
+/// Fails if the twin answers on the network, although the spare's agent does not.
+fn require_silence(away: &Away) -> Result<(), Failure> {
+    for link in &away.server.links {
+        if let Some(index) = interface_index(link.name.as_bytes()).map_err(failed)?
+            && segment::has_twin(link, index).map_err(failed)?
+        {
+            let text = format!(
+                "{} is not lost, since the twin answers on {}: start pmig-agent there, and run `pmigctl reboot --recall`",
+                away.spare, link.name
+            );
+            return Err(Failure::new(FailureCode::Busy, text));
+        }
+    }
+    Ok(())
+}
+
 /// Brings the work home. After a failure, it goes on in the twin.
 pub(super) fn run(
     agent: &Agent,
@@ -83,6 +115,15 @@ pub(super) fn run(
     observer: Observer<'_>,
 ) -> Result<(), Failure> {
     let _turn = turn()?;
+    bring_back(agent, request, cancel, observer).inspect_err(|_| serve_local_clients(agent))
+}
+
+fn bring_back(
+    agent: &Agent,
+    request: &ReturnRequest,
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
     let Some(mut away) = Away::read().map_err(failed)? else {
         return Err(Failure::new(
             FailureCode::NoSuchProcess,
@@ -134,6 +175,7 @@ pub(super) fn run(
                 return Err(failure)
             }
             (Err(_), stage) => {
+                require_silence(&away)?;
                 is_lost = true;
                 away.keeps_twin = true;
                 match stage {
@@ -228,6 +270,8 @@ fn fetch(
         .map(stage)
         .collect::<io::Result<_>>()
         .map_err(failed)?;
+    // Their connections cannot be kept.
+    local_clients::close();
     let call = Call::Fetch(away.trip, agent.machine.facts()?, away.accepted.clone());
     let mut connection = calls::open(agent, &address, &call)?;
     let _guard = cancel.guard(connection.as_ref()).map_err(failed)?;
@@ -250,6 +294,7 @@ fn fetch(
 /// Lets the work run here, and ends the trip. `has_returned` says that it was saved in the twin.
 pub(super) fn resume(agent: &Agent, away: &Away, has_returned: bool) -> Result<Outcome, Failure> {
     let restore = || {
+        local_clients::close();
         Manager::System.stop(BOUNCE_UNIT)?;
         away.with_fences(Fence::remove)?;
         let is_saved = Path::new(DIRECTORY).try_exists()?;
@@ -282,6 +327,11 @@ pub(super) fn resume(agent: &Agent, away: &Away, has_returned: bool) -> Result<O
         kernel.lift_guard().map_err(io::Error::other)?;
         Away::reclaim_ports()?;
         let mut outcome = Outcome::read()?.filter(|_| is_saved).unwrap_or_default();
+        if is_saved && outcome.kept.is_empty() && outcome.lost.is_empty() {
+            outcome.add_fault(format!(
+                "The restore has left no result: see `journalctl -u {RESUME_UNIT}`."
+            ));
+        }
         // A twin that was down has saved nothing.
         for unit in if is_saved {
             &away.paused

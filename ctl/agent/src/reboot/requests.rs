@@ -14,6 +14,7 @@ use crate::reboot::outcome;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::recall;
 use crate::reboot::save;
+use crate::reboot::twin_plan;
 use crate::watch::watched;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
@@ -50,7 +51,7 @@ pub(crate) fn serve(
                     .map(|()| Reply::Done)
             }
             (None, None) => save::plan(agent, request, None, cancel).map(Reply::Planned),
-            (None, Some(via)) => departure::plan(agent, request, via, cancel).map(Reply::Planned),
+            (None, Some(via)) => twin_plan::plan(agent, request, via, cancel).map(Reply::Planned),
         }
     })
 }

@@ -9,6 +9,7 @@ use pmig_runtime::systemd::manager::properties_of_each;
 use pmig_runtime::systemd::manager::word;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
+use pmig_twin::apparmor::Policy;
 use pmig_twin::file_systems::FileSystems;
 use pmig_twin::firewall::Firewall;
 use pmig_twin::links::Link;
@@ -29,6 +30,7 @@ const STUB_RESOLVER: (&str, &str) = ("127.0.0.53", "/run/systemd/resolve/resolv.
 /// This host, as far as that is known while its work runs.
 pub(super) struct Description {
     pub(super) server: Server,
+    pub(super) policy: Policy,
     /// What the twin would lack.
     pub(super) lacking: Vec<String>,
     /// The active units that are no saved work, and run only where that is.
@@ -145,6 +147,7 @@ impl Description {
         };
         Ok(Self {
             server,
+            policy: Policy::of_host()?,
             lacking,
             paused,
         })

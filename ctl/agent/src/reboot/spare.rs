@@ -12,6 +12,7 @@ use crate::reboot::calls::failed;
 use crate::reboot::calls::Call;
 use crate::reboot::calls::Checked;
 use crate::reboot::calls::Fate;
+use crate::reboot::local_clients;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::record;
 use crate::reboot::record::COMMITTED;
@@ -35,8 +36,10 @@ use pmig_replica::Receiver;
 use pmig_replica::Sender;
 use pmig_replica::Source;
 use pmig_sys::deadline::Deadline;
+use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
+use pmig_twin::apparmor;
 use pmig_twin::file_systems::Tree;
 use pmig_twin::file_systems::STATE;
 use pmig_twin::inside;
@@ -51,6 +54,7 @@ use pmig_twin::store::Twin;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -83,10 +87,21 @@ pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(
 fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(), Failure> {
     let twin = &Twin::of(&connection.identity()).map_err(failed)?;
     let turn = turn_of(twin);
-    let mut last_failure = lock(&turn);
+    // These change nothing, and may come during another call.
+    let is_free = matches!(call, Call::Check(..) | Call::Probe | Call::Connect(..));
+    let (mut turn, mut unused) = ((!is_free).then(|| lock(&turn)), None);
+    let last_failure = turn.as_deref_mut().unwrap_or(&mut unused);
     match call {
         Call::Check(server, accounts) => {
             calls::send(connection, check(agent, twin, &server, &accounts)?)
+        }
+        Call::Probe => {
+            while !calls::receive_bytes(connection)?.is_empty() {}
+            calls::send(connection, ())
+        }
+        Call::Connect(trip, client) => {
+            record_of(twin, trip, &[Stage::Owner])?;
+            local_clients::deliver(twin, &client, connection)
         }
         Call::Copy(trip, server, port) => {
             require_unused(twin)?;
@@ -101,15 +116,8 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
                 home,
                 server,
             };
-            let directories = twin.begin(&record).map_err(failed)?;
-            calls::send(connection, ())?;
-            let receiver = Receiver::run_private(&mut *connection, directories, None)
-                .map_err(replication_failure)?;
-            calls::receive::<()>(connection)?;
-            receiver.sync().map_err(replication_failure)?;
-            twin.record_base(&record.server.file_systems)
-                .map_err(failed)?;
-            calls::send(connection, ())
+            let copied = receive_copy(twin, &record, connection);
+            copied.or_else(|failure| twin.unload_policy().map_err(failed).and(Err(failure)))
         }
         Call::Start(trip, server) => {
             let record = Record {
@@ -156,6 +164,24 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
             calls::send(connection, away.is_some_and(|away| away.trip == trip))
         }
     }
+}
+
+fn receive_copy(
+    twin: &Twin,
+    record: &Record,
+    connection: &mut dyn Connection,
+) -> Result<(), Failure> {
+    let policy = calls::receive_bytes(connection)?;
+    let directories = twin.begin(record).map_err(failed)?;
+    twin.set_policy(&policy).map_err(failed)?;
+    calls::send(connection, ())?;
+    let receiver =
+        Receiver::run_private(&mut *connection, directories, None).map_err(replication_failure)?;
+    calls::receive::<()>(connection)?;
+    receiver.sync().map_err(replication_failure)?;
+    twin.record_base(&record.server.file_systems)
+        .map_err(failed)?;
+    calls::send(connection, ())
 }
 
 fn record_of(twin: &Twin, trip: MigrationId, stages: &[Stage]) -> Result<Record, Failure> {
@@ -227,6 +253,8 @@ fn check(
         Ok(Checked {
             facts,
             free_bytes,
+            has_files: twin.directory().try_exists()?,
+            has_apparmor: apparmor::is_enabled()?,
             obstacles,
             unshared,
         })
@@ -335,8 +363,11 @@ fn give_back(
         checkpoints,
         (&Cancel::new(), &|_| {}),
         || match twin.is_running().map_err(failed)? {
-            true => Client::connect(&twin.reach(AGENT_SOCKET).map_err(failed)?)?
-                .leave_twin(facts, accepted),
+            true => {
+                let socket = twin.reach(AGENT_SOCKET.as_ref()).map_err(failed)?;
+                Client::connect(procfs::path::own_fd(socket.as_raw_fd()).as_ref())?
+                    .leave_twin(facts, accepted)
+            }
             false => Ok(()),
         },
     )?;

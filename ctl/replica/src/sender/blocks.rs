@@ -6,6 +6,7 @@ use crate::digest::FileHasher;
 use crate::digest::HashKey;
 use crate::digest::BLOCK;
 use crate::digest::UNKNOWN;
+use smallvec::SmallVec;
 use std::ops::Range;
 
 const HOLE: Digest = [0; 16];
@@ -17,8 +18,8 @@ pub(super) struct Blocks {
     size: u64,
     /// The digests that are not holes.
     data_blocks: u64,
-    /// Sorted by their first blocks. Missing digests are holes.
-    groups: Vec<(u64, Vec<Digest>)>,
+    /// Sorted by their first blocks. Missing digests are holes. Most files have one block, and there may be millions.
+    groups: SmallVec<(u64, SmallVec<Digest, 1>), 1>,
 }
 
 impl Blocks {
@@ -51,12 +52,11 @@ impl Blocks {
             .groups
             .binary_search_by_key(&first, |group| group.0)
             .unwrap_or_else(|position| {
-                // Most files are small, and there may be millions.
                 let capacity = self.size.div_ceil(BLOCK).saturating_sub(first).min(GROUP);
-                self.groups
-                    .reserve_exact(usize::from(self.groups.is_empty()));
-                self.groups
-                    .insert(position, (first, Vec::with_capacity(capacity as usize)));
+                self.groups.insert(
+                    position,
+                    (first, SmallVec::with_capacity(capacity as usize)),
+                );
                 position
             });
         let digests = &mut self.groups[position].1;

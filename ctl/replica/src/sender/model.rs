@@ -11,6 +11,7 @@ use crate::tracking::fanotify::NodeId;
 use crate::wire::Kind;
 use crate::wire::Reply;
 use crate::wire::Target;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Index;
 use std::ops::IndexMut;
@@ -54,7 +55,7 @@ pub(super) struct Node {
     /// The inode that it replicates. What the inventory has listed has none until its name is found in the source.
     pub(super) source: Option<Identity>,
     /// Its directories, and its names there.
-    pub(super) links: Vec<(NodeId, Name)>,
+    pub(super) links: SmallVec<(NodeId, Name), 1>,
     pub(super) attributes: Digest,
     pub(super) body: Body,
 }
@@ -86,7 +87,7 @@ impl Model {
     pub(super) fn add(&mut self, body: Body) -> NodeId {
         self.0.push(Node {
             source: None,
-            links: Vec::with_capacity(1),
+            links: SmallVec::new(),
             attributes: UNKNOWN,
             body,
         });

@@ -13,7 +13,6 @@ use rustix::fs::FileType;
 use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::collections::HashMap;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
@@ -45,7 +44,7 @@ const LOCAL_FILE_SYSTEMS: [libc::c_long; 6] = [
 pub(crate) type NodeId = u32;
 
 /// A digest of an inode's device and file handle. Unlike the inode number, it is not reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Identity(Digest);
 
 impl Identity {
@@ -162,7 +161,7 @@ pub(crate) struct Touched {
 /// The watched inodes of a tree, and their changes.
 #[derive(Default)]
 pub(crate) struct WatchedTree {
-    pub(crate) nodes: HashMap<Identity, NodeId>,
+    pub(crate) nodes: BTreeMap<Identity, NodeId>,
     /// A receiver sets it at the start, and again in the last round.
     pub(crate) touched: Option<Touched>,
     pub(crate) changes: Changes,

@@ -132,6 +132,10 @@ impl Filter {
         if self.ports.is_none() || !(from || to) {
             return from || to;
         }
+        // The other host does not get what this one sends to itself.
+        if from && to && self.discards.load(Relaxed) {
+            return false;
+        }
         let (protocol, offset, is_fragment) = transport_of(skb, ip);
         let is_udp = protocol == net::IPPROTO_UDP;
         // The header of TCP begins with the ports too.

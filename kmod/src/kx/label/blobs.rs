@@ -6,6 +6,7 @@
 //! (security/lsm_init.c). The offsets are found by searching objects of the unconfined caller for its label.
 
 use super::name;
+use super::name::UNCONFINED;
 use crate::kx::base::once::SetOnce;
 use crate::kx::base::rcu;
 use crate::kx::base::references::Credential;
@@ -24,16 +25,14 @@ use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
 
-const UNCONFINED: &[u8] = b"unconfined";
-
 /// The offsets of AppArmor's contexts in the blobs.
 pub(super) struct Blobs {
     cred: usize,
     file: usize,
     task: usize,
     sock: usize,
-    /// It is never replaced.
-    unconfined: LabelId,
+    /// That of the root policy namespace, which is never freed, if the first caller had it.
+    unconfined: Option<LabelId>,
 }
 
 static BLOBS: SetOnce<Blobs> = SetOnce::new();
@@ -102,13 +101,15 @@ impl Blobs {
     fn find() -> Option<Self> {
         // SAFETY: The current task is alive.
         let label = unsafe { LabelId::of_task(bindings::get_current()) }?;
-        {
+        let is_of_root = {
             let _guard = rcu::read_lock();
             // SAFETY: It is the label of the current task.
             if unsafe { name::of(Some(label), &mut [0; UNCONFINED.len()]) }.ok()? != UNCONFINED {
                 return None;
             }
-        }
+            // SAFETY: As above.
+            unsafe { label.with_context(|context| context == UNCONFINED) }.ok()?
+        };
         let socket = new_socket()?;
         name::change_onexec(UNCONFINED).ok()?;
         // SAFETY: The current task keeps its blob and its credentials, and `socket` keeps the other two blobs.
@@ -131,14 +132,14 @@ impl Blobs {
                     label,
                     offset_of!(btf::aa_sk_ctx, label),
                 )?,
-                unconfined: label,
+                unconfined: is_of_root.then_some(label),
             })
         }
     }
 
-    /// Maps the unconfined label to none.
+    /// Maps the unconfined label to none, which saves formatting its name.
     pub(super) fn unless_unconfined(&self, label: Option<LabelId>) -> Option<LabelId> {
-        label.filter(|label| *label != self.unconfined)
+        label.filter(|label| Some(*label) != self.unconfined)
     }
 
     pub(super) fn of_cred(&self, cred: &Credential) -> *mut *mut aa_label {

@@ -9,6 +9,9 @@ use crate::kx::prelude::*;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::page::PAGE_SIZE;
+use pmig_core::apparmor::relative;
+
+pub(super) const UNCONFINED: &[u8] = b"unconfined";
 
 /// Strips the ` (mode)` that the sysctl `kernel.apparmor_display_secid_mode` appends.
 fn without_mode(context: &[u8]) -> &[u8] {
@@ -20,25 +23,36 @@ fn without_mode(context: &[u8]) -> &[u8] {
         .unwrap_or(context)
 }
 
-/// Copies the name of a label into `buffer`; empty for none.
+/// Copies the name of a label into `buffer`, as the caller's policy namespace has it; empty for none.
 ///
 /// # Safety
 ///
-/// The label is valid during the call.
+/// The label is valid during the call, which is within RCU.
 pub(super) unsafe fn of(label: Option<LabelId>, buffer: &mut [u8]) -> Result<&[u8]> {
     let Some(label) = label else {
         return Ok(&[]);
     };
-    let copy = |context: &[u8]| {
-        let name = without_mode(context);
-        buffer.get_mut(..name.len())?.copy_from_slice(name);
-        Some(name.len())
+    // SAFETY: By the safety requirement, and the current task keeps its label.
+    let length = unsafe {
+        let viewer = LabelId::of_task(bindings::get_current()).ok_or(EOPNOTSUPP)?;
+        viewer.with_context(|viewer| {
+            label.with_context(|context| relative(without_mode(context), viewer, buffer))
+        })??
     };
-    // SAFETY: By the safety requirement.
-    let length = unsafe { label.with_context(copy) }?;
     length
         .and_then(|length| buffer.get(..length))
         .ok_or(ENAMETOOLONG)
+}
+
+/// Like [`of`], but empty for the unconfined label of the caller's policy namespace.
+///
+/// # Safety
+///
+/// As there.
+pub(super) unsafe fn if_confined(label: Option<LabelId>, buffer: &mut [u8]) -> Result<&[u8]> {
+    // SAFETY: By the safety requirement.
+    let name = unsafe { of(label, buffer) }?;
+    Ok(if name == UNCONFINED { &[] } else { name })
 }
 
 /// Makes AppArmor look a label up, which it then keeps as `onexec` of the current task.

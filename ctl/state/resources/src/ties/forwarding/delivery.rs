@@ -152,7 +152,7 @@ impl Delivery {
                     let text = format!("its UID {uid} belongs to another account there, {name}");
                     return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
                 }
-                let socket = connect_as(*peer_ids, pid, path, *kind)?;
+                let socket = connect_as(*peer_ids, &open_as_seen_by(pid, path)?, *kind)?;
                 // Its user can replace the file with a link to a daemon that the client may not reach.
                 let creator = |socket| socket::getsockopt(socket, sockopt::PeerCredentials);
                 if creator(&socket)? != creator(&listener)? {
@@ -312,14 +312,18 @@ fn seen_in_container(
     ])
 }
 
-/// Connects to the socket file that the process `pid` sees at `path`, so that `SO_PEERCRED` gives these IDs.
-fn connect_as([uid, gid]: [u32; 2], pid: u32, path: &Path, kind: i32) -> io::Result<OwnedFd> {
+/// Opens the file that the process `pid` sees at `path`.
+fn open_as_seen_by(pid: u32, path: &Path) -> io::Result<File> {
     let path =
         Path::new(&procfs::path::of(pid, "root")).join(path.strip_prefix("/").unwrap_or(path));
-    let file = File::options()
+    File::options()
         .read(true)
         .custom_flags(libc::O_PATH | libc::O_NOFOLLOW)
-        .open(path)?;
+        .open(path)
+}
+
+/// Connects to a socket `file`, so that `SO_PEERCRED` gives these IDs.
+pub fn connect_as([uid, gid]: [u32; 2], file: &impl AsRawFd, kind: i32) -> io::Result<OwnedFd> {
     let address = UnixAddr::new(procfs::path::own_fd(file.as_raw_fd()).as_str())?;
     setns::aside(|| {
         process::set_thread_effective_ids(uid, gid)?;
