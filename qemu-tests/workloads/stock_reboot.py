@@ -61,6 +61,8 @@ table inet filter {
     }
 }
 """
+# The runner mounts the modules of an older kernel too late.
+LOAD_NFTABLES = "ExecStartPre=/bin/sh -c 'modprobe nft_ct || { mount /dev/vdc /usr/lib/modules/%v && modprobe nft_ct; }'"
 LEDGER = """import socket, sqlite3
 database = sqlite3.connect("/var/tmp/ledger.db", autocommit=True)
 database.execute("create table entries (n)")
@@ -181,9 +183,7 @@ def outgoing(_spare: int, stack: ExitStack) -> list[Check]:
 
 def firewall(_spare: int, _: ExitStack) -> list[Check]:
     write(SERVER, "/etc/nftables.conf", FIREWALL)
-    # The runner mounts the modules of an older kernel too late.
-    load = "modprobe nft_ct || { mount /dev/vdc /usr/lib/modules/%v && modprobe nft_ct; }"
-    write(SERVER, "/etc/systemd/system/nftables.service.d/modules.conf", f"[Service]\nExecStartPre=/bin/sh -c '{load}'\n")
+    write(SERVER, "/etc/systemd/system/nftables.service.d/modules.conf", f"[Service]\n{LOAD_NFTABLES}\n")
     run(SERVER, "systemctl enable --now nftables")
     return [lambda host: print(run(host, "nft list chain inet filter input | grep 'policy drop'"))]
 

@@ -28,6 +28,7 @@ from home_harness import (
 from stock_maintenance import CLIENT_TIMEOUT, REDIS, SERVER, shown, temporary_file, tmux
 from stock_reboot import (
     ADDRESS,
+    LOAD_NFTABLES,
     OUTPUT,
     WHOLE_SERVER,
     Check,
@@ -44,7 +45,6 @@ SPARE = 2
 AWAY = "/var/lib/pmig/away.json"
 TWINS = "/var/lib/pmig/twins"
 IPV6 = "fd77::12"
-UNLOAD = "/etc/systemd/system/pmig-guard.service.d/unload.conf"
 SOCKET = "/run/redis/redis.sock"
 PROFILES = "sort /sys/kernel/security/apparmor/profiles"
 # The guests copy slowly, and have many programs that these servers do not run.
@@ -52,7 +52,7 @@ UNUSED = "/pmig /usr/include /usr/lib/{R,gcc,jvm,linux} /usr/libexec/gcc /usr/sh
 LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +300k ! -path '*/systemd*' ! -path '*/pmig/*'"
 # What the twin runs besides the work.
 USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
-        " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser")
+        " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss")
 PROFILE = "profile tac /usr/bin/tac { file, deny /etc/hostname r, }"
 STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
     nft list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
@@ -179,6 +179,8 @@ def reboots(parts: list[Part]) -> None:
         assert in_twin("hostname; redis-cli get owner").split() == ["node2", "twin"]
         for where in ("", f"-h {ADDRESS}", f"-s {SOCKET}"):
             assert run(SERVER, f"redis-cli {where} get owner") == "twin", where
+        # It leaves the port in TIME_WAIT.
+        assert run(SERVER, "exec 3<>/dev/tcp/127.0.0.1/6379 && echo quit >&3 && cat <&3") == "+OK"
         assert "denied" in run(SERVER, f"runuser -u user -- redis-cli -s {SOCKET} ping 2>&1; true")
         assert set(in_twin(PROFILES).splitlines()) >= set(profiles.splitlines())
         assert "denied" in in_twin("! tac /etc/hostname 2>&1") and run(SPARE, "tac /etc/hostname")
@@ -189,6 +191,7 @@ def reboots(parts: list[Part]) -> None:
         run(SERVER, "touch /run/may-return && systemctl start pmig-return")
         outcome = await_return()
         assert outcome["kept"] and not (outcome["lost"] or outcome["faults"] or outcome["set_aside"]), (outcome, journals())
+        assert run(SERVER, "ss -Htn state time-wait src 127.0.0.1:6379") == ""
         is_answered(times)
         for check in checks:
             check(SERVER)
@@ -251,7 +254,7 @@ def refusals() -> None:
     with changed(SPARE, "umount /sys/kernel/security", "mount -t securityfs securityfs /sys/kernel/security"):
         assert codes(answer := refuses("")) == {"twin-lacks"} and "the spare has no AppArmor" in str(answer), answer
     with changed(SPARE, f"mkdir {TWINS} && mount -t tmpfs -o size=50M none {TWINS}", f"umount {TWINS} && rmdir {TWINS}"):
-        assert "the largest directories are /usr/" in (message := refuses("")["error"]["message"]), message
+        assert "the largest directories are /usr" in (message := refuses("")["error"]["message"]), message
     uid = run(SERVER, "id -u redis")
     with changed(SPARE, f"sed -i '1i eve:x:{uid}:100::/:/bin/bash' /etc/passwd", "sed -i 1d /etc/passwd"):
         assert codes(refuses("")) == {"twin-account"}
@@ -260,6 +263,24 @@ def refusals() -> None:
     with pings() as times:
         message = refuses("--leave-dir /usr/bin/redis-check-rdb")["error"]["message"]
         assert "the twin has not taken the work" in message and "on this host again" in message, message
+        is_answered(times)
+
+
+def no_module() -> None:
+    """A server that boots without the module does not reset the twin's clients, even if their packets come to it."""
+    prepare()
+    start_redis()
+    leave(departure())
+    write(SERVER, "/etc/systemd/system/pmig-guard.service.d/unload.conf", f"[Service]\n{LOAD_NFTABLES}\nExecStartPre=rmmod pmig\n")
+    hold_return()
+    with pings() as times:
+        ask("reboot", SERVER)
+        run(SERVER, "nft flush ruleset && nft list table inet pmig-away")
+        # The twin would correct it within a moment.
+        hardware = run(SERVER, "cat /sys/class/net/eth0/address")
+        with changed(0, f"ip neighbour replace {ADDRESS} lladdr {hardware} dev eth0", f"ip neighbour del {ADDRESS} dev eth0"):
+            is_answered(times)
+        assert pmigctl(SERVER, "undrain --recall")["reboot"]["kept"] == [f"{REDIS}.service"]
         is_answered(times)
 
 
@@ -285,18 +306,6 @@ def failures() -> None:
     assert outcome["kept"] == [f"{REDIS}.service"] and "has gone down meanwhile" in str(outcome["faults"]), outcome
     assert run(0, get) == "twin"
     leave(command)
-    write(SERVER, UNLOAD, "[Service]\nExecStartPre=rmmod pmig\n")
-    hold_return()
-    with pings() as times:
-        ask("reboot", SERVER)
-        run(SERVER, f"rm {UNLOAD} && systemctl daemon-reload && nft flush ruleset && nft list table inet pmig-away")
-        # The twin would correct it within a moment.
-        hardware = run(SERVER, "cat /sys/class/net/eth0/address")
-        with changed(0, f"ip neighbour replace {ADDRESS} lladdr {hardware} dev eth0", f"ip neighbour del {ADDRESS} dev eth0"):
-            is_answered(times)
-        assert pmigctl(SERVER, "undrain --recall")["reboot"]["kept"] == [f"{REDIS}.service"]
-        is_answered(times)
-    leave(command)
     run(0, f"redis-cli -h {ADDRESS} set place lost")
     ask("cut", SPARE)
     assert "old, and lacks what" in run(SERVER, "pmigctl reboot --take-back")
@@ -315,5 +324,5 @@ if __name__ == "__main__":
             "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
             "server": partial(reboots, [firewall, redis, podman, timer, tmux, temporary_file, outgoing]),
         }
-        | {scenario.__name__: scenario for scenario in (conflicts, refusals, failures)}
+        | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, failures)}
     )

@@ -134,7 +134,7 @@ impl Plan {
             let [bytes, free, speed] =
                 [total, twin.free_bytes, twin.bytes_per_second].map(table::size);
             if twin.is_kept {
-                return writeln!(out, "The spare has an earlier copy, and {free} free. Both hosts read all files, and only changes are sent.");
+                return writeln!(out, "The spare has {free} free, and files of an earlier copy. Both hosts read those, and only what differs is sent.");
             }
             let minutes = total.div_ceil(60 * twin.bytes_per_second.max(1));
             return writeln!(out, "The twin needs up to {bytes} of the {free} free on the spare. The link sends that in {minutes} min, at {speed}/s.");

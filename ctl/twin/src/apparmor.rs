@@ -78,22 +78,29 @@ impl Twin {
         self.directory().join("apparmor-1")
     }
 
-    /// Stores the server's policy, and loads it. The twin must not run.
+    /// Stores the server's policy, and fails if this kernel cannot load it. The twin must not run.
     pub fn set_policy(&self, bytes: &[u8]) -> io::Result<()> {
         atomic_file::replace(&self.policy_file(), bytes, 0o600, Durability::Full)?;
-        self.unload_policy().and_then(|()| self.load_policy())
+        self.load_policy().and_then(|_| self.unload_policy())
     }
 
-    fn load_policy(&self) -> io::Result<()> {
+    /// Makes the namespace anew. Returns whether this host has AppArmor.
+    fn load_policy(&self) -> io::Result<bool> {
         let directory = self.policy_directory();
-        if !is_enabled()? || directory.try_exists()? {
-            return Ok(());
-        }
         let files: Vec<Vec<u8>> =
             postcard::from_bytes(&fs::read(self.policy_file())?).map_err(io::Error::other)?;
+        match is_enabled()? {
+            true => self.unload_policy()?,
+            false if files.is_empty() => return Ok(false),
+            false => {
+                return Err(io::Error::other(
+                    "the twin needs AppArmor: enable it on the spare",
+                ))
+            }
+        }
         fs::create_dir(&directory)?;
         let load = |file| fs::write(directory.join(".replace"), file);
-        files.iter().try_for_each(load).or_else(|error| {
+        files.iter().try_for_each(load).map(|()| true).or_else(|error| {
             self.unload_policy()?;
             Err(io::Error::other(format!(
                 "the spare's kernel rejects the server's AppArmor policy ({error}): give it a kernel that is at least as new"
@@ -110,8 +117,7 @@ impl Twin {
 
     /// Has the next program of the calling thread run in the namespace. Returns whether there is one.
     pub(crate) fn enter_policy_at_exec(&self) -> io::Result<bool> {
-        self.load_policy()?;
-        let is_enabled = is_enabled()?;
+        let is_enabled = self.load_policy()?;
         if is_enabled {
             let path = procfs::path::of(procfs::path::THREAD_SELF, "attr/apparmor/exec");
             fs::write(

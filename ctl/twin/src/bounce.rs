@@ -39,7 +39,9 @@ pub fn discard_without_module(
             "{family} daddr {address} meta l4proto {{ tcp, udp }} th dport != {{ {ports} }} drop; "
         )
     }));
-    let chain = format!("chain input {{ type filter hook prerouting priority -500; {rules}}}");
+    let chain = format!(
+        "chain input {{ type filter hook prerouting priority -500; iif lo accept; {rules}}}"
+    );
     let mut nft = Command::new("nft");
     let nft = command::spawn(nft.arg("--interactive").stdin(Stdio::piped()))?;
     let mut input = nft.stdin.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;

@@ -60,6 +60,8 @@ const COMMANDS: [(&str, &str); 2] = [
         "systemd-tmpfiles --create --boot --prefix=/run --prefix=/tmp",
     ),
 ];
+/// The server's containers need these, which would not start in a container.
+const NOT_IN_CONTAINERS: [&str; 2] = ["incus-lxcfs", "lxcfs"];
 /// Nothing runs in a twin that lacks its firewall.
 const ENTER: &str = "[Unit]
 Description=Load the server's firewall
@@ -281,6 +283,12 @@ impl Twin {
             write(
                 &format!("{unit}.service.d/twin.conf"),
                 &format!("[Service]\nExecStart=\nExecStart={command}\n"),
+            )?;
+        }
+        for unit in NOT_IN_CONTAINERS {
+            write(
+                &format!("{unit}.service.d/twin.conf"),
+                "[Unit]\nConditionVirtualization=\n",
             )?;
         }
         for name in BOOT_TARGETS

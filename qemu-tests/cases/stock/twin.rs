@@ -20,8 +20,19 @@ pub(super) fn cases() -> Vec<Case> {
             "one_service",
         ),
         case(
-            "twin_serves_through_a_reboot: a firewall, a timer and jobs",
+            "twin_serves_through_a_reboot: a firewall, podman, a timer and jobs",
             "server",
+        ),
+        case(
+            "twin_serves_through_a_reboot: a whole server, on a spare without its programs",
+            "whole",
+        )
+        .census_guest()
+        .memory_mib(2048)
+        .timeout(5400),
+        case(
+            "twin_keeps_its_clients: while the server has no module",
+            "no_module",
         ),
         case(
             "twin_comes_back_with_both_sides_changes: a conflict stops it",

@@ -39,6 +39,7 @@ pub(super) const RETURN_UNIT: &str = "pmig-return.service";
 const PORT_RANGE: &str = "net/ipv4/ip_local_port_range";
 /// Has the value of [`PORT_RANGE`] that this boot has set.
 const OWN_PORT_RANGE: &str = "/run/pmig/port-range";
+const GUARDED: &str = "/run/pmig/away-guarded";
 
 /// How far the work is. See [`super::calls`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +128,13 @@ impl Away {
         let discarded = Netlink
             .open()
             .and_then(|mut kernel| kernel.guard(&addresses, &self.server.ports.others(), true));
-        discarded.map_err(io::Error::other)
+        discarded.map_err(io::Error::other)?;
+        fs::write(GUARDED, "")
+    }
+
+    /// Returns whether [`Self::yield_ports`] has succeeded in this boot.
+    pub(super) fn has_guard() -> io::Result<bool> {
+        Path::new(GUARDED).try_exists()
     }
 
     /// Gives this host its own range of ports again.
@@ -135,6 +142,7 @@ impl Away {
         if Path::new(OWN_PORT_RANGE).try_exists()? {
             fs::write(procfs::path::sysctl(PORT_RANGE), fs::read(OWN_PORT_RANGE)?)?;
         }
+        stored::remove(GUARDED.as_ref())?;
         stored::remove(OWN_PORT_RANGE.as_ref()).map(drop)
     }
 
@@ -160,7 +168,7 @@ pub fn pass_packets_on(ready: impl FnOnce()) -> io::Result<()> {
     for link in &server.links {
         twin.extend(link.locals().map(|address| (address, mac_beside(link.mac))));
     }
-    let _table = (!Path::new("/sys/module/pmig").try_exists()?)
+    let _table = (!Away::has_guard()?)
         .then(|| bounce::discard_without_module(twin.keys().copied(), &server.ports))
         .transpose()?;
     bounce::run(&twin, &server.ports, ready)

@@ -347,8 +347,10 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     }
     let tell_spare =
         |outcome: &Outcome| outcome.store(&inside::path(inside::OUTCOME), Durability::Volatile);
-    // The server restores it instead.
     if inside::is_on_trial()? {
+        for lost in &mut outcome.lost {
+            lost.not_started = Some("the server restores it instead".to_owned());
+        }
         return tell_spare(&outcome).map(|()| Some(outcome));
     }
     // No later boot may restore what starts now, and a full disk may be what it lacks.

@@ -14,6 +14,7 @@
 use crate::agent::Agent;
 use crate::peer;
 use crate::reboot::outcome::Outcome;
+use pmig_host::workload::Ancestor;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::read_body;
@@ -68,9 +69,10 @@ pub(super) enum Call {
 /// What a program on the server has connected to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum LocalClient {
-    Tcp(SocketAddr),
-    /// With its UID and GID.
-    Unix(PathBuf, [u32; 2]),
+    /// With its UID.
+    Tcp(SocketAddr, u32),
+    /// With the owner and mode of that file, and its own UID and GID.
+    Unix(PathBuf, Ancestor, [u32; 2]),
 }
 
 /// What a spare says of itself.

@@ -80,14 +80,18 @@ pub(super) fn run(
     // It may still wait for its next attempt at an earlier trip.
     Manager::System.stop(RETURN_UNIT).map_err(failed)?;
     let mut own = Description::of_host(via).map_err(failed)?;
-    check(agent, request, via, &mut own)?;
+    // Without AppArmor on the spare, the check has passed only if that is accepted.
+    let policy = match check(agent, request, via, &mut own)?.has_apparmor {
+        true => own.policy.to_bytes(),
+        false => Policy::default().to_bytes(),
+    };
     let (trip, address) = (Group::new(Vec::new()).new_id()?, address_of(via)?);
     let mut connection = calls::open(
         agent,
         &address,
         &Call::Copy(trip, own.server.clone(), agent.port()),
     )?;
-    calls::send_bytes(connection.as_mut(), &own.policy.to_bytes().map_err(failed)?)?;
+    calls::send_bytes(connection.as_mut(), &policy.map_err(failed)?)?;
     calls::receive::<()>(connection.as_mut())?;
     let mut away = Away {
         trip,

@@ -11,8 +11,11 @@ use crate::reboot::calls;
 use crate::reboot::calls::failed;
 use crate::reboot::calls::Call;
 use crate::reboot::calls::LocalClient;
+use ::procfs::net::TcpNetEntry;
+use ::procfs::net::TcpState;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
+use nix::unistd::setfsuid;
 use pmig_host::symlinks::Parent;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -23,6 +26,7 @@ use pmig_proto::Purpose;
 use pmig_resources::ties::forwarding::delivery::connect_as;
 use pmig_resources::ties::forwarding::port::is_stale;
 use pmig_resources::ties::forwarding::port::Port;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;
@@ -31,6 +35,7 @@ use pmig_twin::store::Twin;
 use socket2::Socket;
 use std::collections::BTreeSet;
 use std::fs;
+use std::fs::File;
 use std::io;
 use std::io::Read;
 use std::io::Write;
@@ -38,6 +43,9 @@ use std::net::Shutdown;
 use std::net::SocketAddr;
 use std::net::TcpStream;
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::Weak;
@@ -47,6 +55,8 @@ use std::time::Duration;
 
 /// Further clients wait in the kernel's queue, so that they do not take all connections of the spare's agent.
 const MAX_CLIENTS: usize = 32;
+/// The owner of a client that has already closed its socket.
+const NOBODY: u32 = 65_534;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The flags and the type of a listening stream socket in `/proc/net/unix`.
 const LISTENING_STREAM: [&str; 2] = ["00010000", "0001"];
@@ -55,17 +65,22 @@ const LISTENING_STREAM: [&str; 2] = ["00010000", "0001"];
 static LISTENERS: Mutex<Vec<(Port, Arc<Socket>, JoinHandle<()>)>> = Mutex::new(Vec::new());
 static CLIENTS: Mutex<Vec<Weak<Socket>>> = Mutex::new(Vec::new());
 
+fn tcp_sockets() -> io::Result<Vec<TcpNetEntry>> {
+    let mut all = Vec::new();
+    for table in [::procfs::net::tcp(), ::procfs::net::tcp6()] {
+        match table {
+            Err(::procfs::ProcError::NotFound(_)) => {}
+            table => all.extend(table.map_err(io::Error::other)?),
+        }
+    }
+    Ok(all)
+}
+
 /// Lists this host's listeners of those kinds.
 pub(super) fn listeners() -> io::Result<Vec<Port>> {
-    let mut bound = BTreeSet::new();
-    for table in [::procfs::net::tcp(), ::procfs::net::tcp6()] {
-        let sockets = match table {
-            Err(::procfs::ProcError::NotFound(_)) => continue,
-            table => table.map_err(io::Error::other)?.into_iter(),
-        };
-        let listening = sockets.filter(|socket| socket.state == ::procfs::net::TcpState::Listen);
-        bound.extend(listening.map(|socket| socket.local_address));
-    }
+    let mut sockets = tcp_sockets()?;
+    sockets.retain(|socket| socket.state == TcpState::Listen);
+    let bound = BTreeSet::from_iter(sockets.iter().map(|socket| socket.local_address));
     let tcp = |address: &SocketAddr| Port::Tcp {
         address: *address,
         is_v6_only: bound
@@ -81,6 +96,7 @@ pub(super) fn listeners() -> io::Result<Vec<Port>> {
             && let Ok(path) = fs::canonicalize(name)
             && path.starts_with("/run")
             && !path.starts_with("/run/user")
+            && fs::symlink_metadata(&path).is_ok_and(|file| file.file_type().is_socket())
         {
             all.extend(Port::of_file(&path, libc::SOCK_STREAM).unless_gone()?);
         }
@@ -135,12 +151,26 @@ pub(super) fn deliver(
 ) -> Result<(), Failure> {
     let connect = || {
         let socket = match client {
-            LocalClient::Tcp(address) => {
-                let stream = twin.in_network(|| TcpStream::connect(address))?;
+            LocalClient::Tcp(address, uid) => {
+                // An ident daemon and the firewall go by the owner of the socket.
+                let stream = twin.in_network(|| {
+                    setfsuid((*uid).into());
+                    TcpStream::connect(address)
+                })?;
                 stream.set_nodelay(true).map(|()| Socket::from(stream))?
             }
-            LocalClient::Unix(path, ids) => {
-                connect_as(*ids, &twin.reach(path)?, libc::SOCK_STREAM)?.into()
+            LocalClient::Unix(path, access, ids) => {
+                let file = File::from(twin.reach(path)?);
+                let now = file.metadata()?;
+                // The server has admitted the client by these.
+                if (now.uid(), now.gid(), now.mode() & 0o7777)
+                    != (access.uid, access.gid, access.mode)
+                {
+                    return Err(io::Error::other(
+                        "its socket file has another owner or mode now",
+                    ));
+                }
+                connect_as(*ids, &file, libc::SOCK_STREAM)?.into()
             }
         };
         socket.set_nonblocking(false).map(|()| socket)
@@ -161,23 +191,28 @@ struct Spare {
 impl Spare {
     fn serve(&self, port: &Port, socket: &Socket) -> Result<(), Failure> {
         let describe = || {
-            if let Port::Unix { path, .. } = port {
+            if let Port::Unix { path, access, .. } = port {
                 let peer = getsockopt(socket, PeerCredentials)?;
-                return Ok(LocalClient::Unix(path.clone(), [peer.uid(), peer.gid()]));
+                let access = *access.first().ok_or(io::ErrorKind::InvalidData)?;
+                return Ok(LocalClient::Unix(
+                    path.clone(),
+                    access,
+                    [peer.uid(), peer.gid()],
+                ));
             }
             let stream = TcpStream::from(socket.try_clone()?);
-            let (own, peer) = (
-                stream.local_addr()?,
-                stream.peer_addr()?.ip().to_canonical(),
-            );
             stream.set_nodelay(true)?;
-            // Others would bypass the twin's firewall, and look local to the work.
-            match peer.is_loopback() || peer == own.ip().to_canonical() {
-                true => Ok(LocalClient::Tcp(
-                    (own.ip().to_canonical(), own.port()).into(),
-                )),
-                false => Err(io::Error::other(format!("{peer} is not this host"))),
+            let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
+            let (own, peer) = (plain(stream.local_addr()?), plain(stream.peer_addr()?));
+            // Other hosts would bypass the twin's firewall, and look local to the work.
+            if !peer.ip().is_loopback() && peer.ip() != own.ip() {
+                return Err(io::Error::other(format!("{peer} is not this host")));
             }
+            let is_client = |end: &TcpNetEntry| {
+                end.inode != 0 && [end.local_address, end.remote_address].map(plain) == [peer, own]
+            };
+            let client = tcp_sockets()?.into_iter().find(is_client);
+            Ok(LocalClient::Tcp(own, client.map_or(NOBODY, |end| end.uid)))
         };
         let call = Call::Connect(self.trip, describe().map_err(failed)?);
         let mut connection = peer::call(self.transport.as_ref(), &self.address, Purpose::Twin)?;
@@ -198,7 +233,11 @@ impl Spare {
                 let mut clients = lock(&CLIENTS);
                 clients.retain(|client| client.strong_count() > 0);
                 // `close` has taken its listener.
-                if clients.len() < MAX_CLIENTS || lock(&LISTENERS).is_empty() {
+                if lock(&LISTENERS).is_empty() {
+                    abort(&socket);
+                    return Ok(());
+                }
+                if clients.len() < MAX_CLIENTS {
                     clients.push(Arc::downgrade(&socket));
                     break;
                 }
@@ -248,15 +287,21 @@ pub(super) fn open(agent: &Agent, address: PeerAddress, trip: MigrationId, ports
 }
 
 /// Frees the ports for the work, and cuts the clients off.
-pub(super) fn close() {
-    let all = std::mem::take(&mut *lock(&LISTENERS));
+pub(super) fn close() -> io::Result<()> {
+    let (all, mut bound) = (std::mem::take(&mut *lock(&LISTENERS)), Vec::new());
     for (port, listener, thread) in all {
         // That ends `accept`.
         if listener.shutdown(Shutdown::Both).is_ok() || thread.is_finished() {
             let _ = thread.join();
         }
         drop(listener);
-        let remove = |path: &std::path::Path| {
+        if let Port::Tcp { address, .. } = &port {
+            bound.push(match address.ip().is_unspecified() {
+                true => format!("sport = :{}", address.port()),
+                false => format!("src {address}"),
+            });
+        }
+        let remove = |path: &Path| {
             let name = path.as_os_str().as_encoded_bytes();
             let parent = Parent::of(name)?;
             match is_stale(&parent.reach(name))? {
@@ -274,4 +319,11 @@ pub(super) fn close() {
     for client in clients.iter().filter_map(Weak::upgrade) {
         abort(&client);
     }
+    // A connection in TIME_WAIT would keep the work from binding its port.
+    if !bound.is_empty() {
+        let filter = format!("state connected exclude established {}", bound.join(" or "));
+        let ss = ["ss", "--kill", "--tcp", "--numeric"].into_iter();
+        command::run(&Vec::from_iter(ss.chain(filter.split(' '))))?;
+    }
+    Ok(())
 }

@@ -134,6 +134,10 @@ fn bring_back(
     // Its run at the boot has left the saved work alone.
     if away.stage != Stage::Home {
         Manager::System.stop(RESUME_UNIT).map_err(failed)?;
+        // The boot has lacked the module.
+        if !Away::has_guard().map_err(failed)? {
+            away.yield_ports().map_err(failed)?;
+        }
     }
     let (address, settle) = (address_of(&away)?, Call::Settle(away.trip));
     let mut is_lost = false;
@@ -271,7 +275,7 @@ fn fetch(
         .collect::<io::Result<_>>()
         .map_err(failed)?;
     // Their connections cannot be kept.
-    local_clients::close();
+    local_clients::close().map_err(failed)?;
     let call = Call::Fetch(away.trip, agent.machine.facts()?, away.accepted.clone());
     let mut connection = calls::open(agent, &address, &call)?;
     let _guard = cancel.guard(connection.as_ref()).map_err(failed)?;
@@ -294,7 +298,9 @@ fn fetch(
 /// Lets the work run here, and ends the trip. `has_returned` says that it was saved in the twin.
 pub(super) fn resume(agent: &Agent, away: &Away, has_returned: bool) -> Result<Outcome, Failure> {
     let restore = || {
-        local_clients::close();
+        if let Err(error) = local_clients::close() {
+            tracing::error!(%error, "a port of the work may stay in use");
+        }
         Manager::System.stop(BOUNCE_UNIT)?;
         away.with_fences(Fence::remove)?;
         let is_saved = Path::new(DIRECTORY).try_exists()?;

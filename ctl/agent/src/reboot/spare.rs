@@ -116,8 +116,7 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
                 home,
                 server,
             };
-            let copied = receive_copy(twin, &record, connection);
-            copied.or_else(|failure| twin.unload_policy().map_err(failed).and(Err(failure)))
+            receive_copy(twin, &record, connection)
         }
         Call::Start(trip, server) => {
             let record = Record {
