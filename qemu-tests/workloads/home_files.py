@@ -17,7 +17,6 @@ from home_harness import (
     Evaluator,
     Moved,
     ask,
-    is_refused,
     main,
     relays,
     run,
@@ -286,7 +285,7 @@ def away():
     script = "while read line <both; do echo $line >>/dev/shm/home-away; sleep 0.2; done"
     moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
     until(0, "test -s /dev/shm/home-away")
-    is_refused(moved.pid, "file-not-served", "/dev/shm/home-away")
+    is_refused(0, f"{moved.pid} node2", "file-not-served")
     moved.options = "--accept file-not-served"
     moved.move(1, "files")
 

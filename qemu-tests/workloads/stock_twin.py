@@ -186,6 +186,7 @@ def reboots(parts: list[Part]) -> None:
         assert "denied" in in_twin("! tac /etc/hostname 2>&1") and run(SPARE, "tac /etc/hostname")
         with socket.create_connection((ADDRESS, 22), CLIENT_TIMEOUT) as login:
             assert login.recv(4) == b"SSH-" and run(SERVER, f"ss -Htn sport 22 dport {login.getsockname()[1]}")
+        assert in_twin("test -d /boot && cat /sys/class/net/eth0/address").startswith("06:")
         in_twin("logger --tag twin a line")
         assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
         run(SERVER, "touch /run/may-return && systemctl start pmig-return")

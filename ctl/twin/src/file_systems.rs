@@ -78,6 +78,9 @@ pub struct FileSystems {
     pub mounts: Vec<Mount>,
     /// The mount points whose contents the twin lacks. What it wrote there would end up beneath the server's mount.
     pub hidden: Vec<PathBuf>,
+    /// The mount points in `/boot`. The twin has them as empty directories, since `ProtectSystem=` mounts over them.
+    #[serde(default)]
+    pub of_boot: Vec<PathBuf>,
 }
 
 impl Tree {
@@ -209,6 +212,12 @@ impl FileSystems {
         let left = mounts.iter().map(MountInfo::point);
         let left = left.filter(|point| is_left(point) && !is_twins_own(point));
         all.hidden.extend(left.map(PathBuf::from));
+        let points = mounts.iter().map(MountInfo::point);
+        all.of_boot = Vec::from_iter(
+            points
+                .filter(|point| point.starts_with("/boot"))
+                .map(PathBuf::from),
+        );
         all.hidden.sort();
         all.hidden.dedup_by(|inner, outer| inner.starts_with(outer));
         for (mount, inner) in excluded

@@ -13,6 +13,7 @@ use crate::inside;
 use crate::segment;
 use crate::store::Record;
 use crate::store::Twin;
+use nix::sched::CloneFlags;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
@@ -31,6 +32,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
@@ -197,7 +199,10 @@ impl Twin {
             .store(&self.shared(inside::FIREWALL), Durability::Volatile)?;
         fs::write(self.shared(inside::HOSTNAME), &server.hostname)?;
         fs::write(self.shared("resolv.conf"), &server.resolver)?;
-        fs::create_dir_all(self.locate(&server.file_systems, "/var/log/journal".as_ref()))?;
+        let of_boot = server.file_systems.of_boot.iter().map(PathBuf::as_path);
+        for empty in of_boot.chain(["/boot", "/var/log/journal"].map(Path::new)) {
+            fs::create_dir_all(self.locate(&server.file_systems, empty))?;
+        }
         let release = nix::sys::utsname::uname()?;
         let modules = Path::new("/usr/lib/modules").join(release.release());
         let mut nspawn = Command::new(NSPAWN);
@@ -249,6 +254,9 @@ impl Twin {
                 nspawn.arg("--inaccessible").arg(point);
             }
         }
+        // It mounts sysfs before it joins the namespace, and /sys/class/net would have the spare's interfaces.
+        let network = fs::File::open(segment::namespace_of(self))?;
+        nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
         if self.enter_policy_at_exec()? {
             nspawn.arg(bind(SECURITYFS.as_ref(), SECURITYFS.as_ref(), true));
         }

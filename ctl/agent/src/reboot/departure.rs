@@ -172,8 +172,11 @@ fn copy(
     observer(Progress::Phase("copying the files".into()));
     let mut sender =
         Sender::start(stream, sources, control.clone()).map_err(replication_failure)?;
-    let open_files =
-        |_: &mut Sender<'_>| open_files::of_running(&processes(request).map_err(io::Error::other)?);
+    // Comparing them all would take the CPU from the save. Each that was written is reported when the work ends.
+    let open_files = |_: &mut Sender<'_>, is_saving| match is_saving {
+        true => Ok(Vec::new()),
+        false => open_files::of_running(&processes(request).map_err(io::Error::other)?),
+    };
     let before = rounds::around(
         (&mut sender, &control),
         open_files,

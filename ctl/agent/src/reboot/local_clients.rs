@@ -61,8 +61,10 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The flags and the type of a listening stream socket in `/proc/net/unix`.
 const LISTENING_STREAM: [&str; 2] = ["00010000", "0001"];
 
-/// Each listener, with its thread.
-static LISTENERS: Mutex<Vec<(Port, Arc<Socket>, JoinHandle<()>)>> = Mutex::new(Vec::new());
+/// A listener, with its thread.
+type Listener = (Port, Arc<Socket>, JoinHandle<()>);
+
+static LISTENERS: Mutex<Vec<Listener>> = Mutex::new(Vec::new());
 static CLIENTS: Mutex<Vec<Weak<Socket>>> = Mutex::new(Vec::new());
 
 fn tcp_sockets() -> io::Result<Vec<TcpNetEntry>> {

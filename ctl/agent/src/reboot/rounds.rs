@@ -22,11 +22,11 @@ const SHORT_ROUND: Duration = Duration::from_millis(100);
 /// The time between two rounds during the save, and between two progress reports.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs rounds until they stop getting shorter, and then `save` while more follow. `prepare` precedes each round, and returns its
-/// open files. A round that fails trips `cancel`.
+/// Runs rounds until they stop getting shorter, and then `save` while more follow. `prepare` precedes each round, is told whether
+/// `save` has begun, and returns the open files. A round that fails trips `cancel`.
 pub(super) fn around<T>(
     (sender, control): (&mut Sender<'_>, &Control),
-    mut prepare: impl FnMut(&mut Sender<'_>) -> io::Result<Vec<PathBuf>> + Send,
+    mut prepare: impl FnMut(&mut Sender<'_>, bool) -> io::Result<Vec<PathBuf>> + Send,
     (cancel, observer): (&Cancel, Observer<'_>),
     save: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
@@ -34,7 +34,7 @@ pub(super) fn around<T>(
     let mut run = move || {
         let (mut before, mut idle) = (Duration::MAX, Duration::ZERO);
         while has_ended.recv_timeout(idle) == Err(RecvTimeoutError::Timeout) {
-            let open = prepare(sender).map_err(failed)?;
+            let open = prepare(sender, !idle.is_zero()).map_err(failed)?;
             let round = sender.round(&open).map_err(replication_failure)?;
             tracing::debug!(?round, "the twin's files");
             if idle.is_zero() && (round.duration < SHORT_ROUND || round.duration > before / 4 * 3) {
@@ -54,10 +54,13 @@ pub(super) fn around<T>(
                 converged => break converged,
             }
             let now = control.progress();
-            observer(Progress::Bytes {
-                done: now.bytes_done,
-                total: now.bytes_total,
-            });
+            // The total is unknown while the hosts list their files.
+            if now.bytes_total != 0 {
+                observer(Progress::Bytes {
+                    done: now.bytes_done,
+                    total: now.bytes_total,
+                });
+            }
         };
         let saved = converged.map(|()| save());
         drop(end);

@@ -346,7 +346,7 @@ fn give_back(
     let mut sender =
         Sender::start(stream, sources, control.clone()).map_err(replication_failure)?;
     want(&mut sender, &twin.changes(all, &base).map_err(failed)?);
-    let checkpoints = |sender: &mut Sender<'_>| {
+    let checkpoints = |sender: &mut Sender<'_>, _| {
         for (index, tree) in trees.iter().enumerate() {
             if let Ok(part) = Path::new(DIRECTORY).strip_prefix(&tree.point) {
                 let files = twin.snapshot(tree, part.as_os_str().as_encoded_bytes())?;
