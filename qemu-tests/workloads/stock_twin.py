@@ -67,6 +67,8 @@ def prepare() -> None:
 def departure() -> str:
     """Returns the command that moves the work out, without the large files that nothing has read since `prepare`."""
     run(SERVER, f"for program in $(which {USED}); do ldd $program; head -c1 $program; done >/dev/null")
+    # A service with `ProtectSystem=` leaves no access time.
+    run(SERVER, "grep -hos ' /usr/.*' /proc/[0-9]*/maps | sort -u | xargs head -qc1 >/dev/null; true")
     left = run(SERVER, f"ls -d {UNUSED}; {LARGE} -atime +999 | grep -vFf <(ls -d {UNUSED})").split("\n")
     write(SERVER, "/var/tmp/left", " ".join(f"--leave-dir {path}" for path in left if " " not in path))
     return "pmigctl reboot --via node3 $(</var/tmp/left)"
@@ -186,7 +188,7 @@ def reboots(parts: list[Part]) -> None:
         assert "denied" in in_twin("! tac /etc/hostname 2>&1") and run(SPARE, "tac /etc/hostname")
         with socket.create_connection((ADDRESS, 22), CLIENT_TIMEOUT) as login:
             assert login.recv(4) == b"SSH-" and run(SERVER, f"ss -Htn sport 22 dport {login.getsockname()[1]}")
-        assert in_twin("test -d /boot && cat /sys/class/net/eth0/address").startswith("06:")
+        assert in_twin("unshare -Urpf --mount-proc test -d /boot && cat /sys/class/net/eth0/address").startswith("06:")
         in_twin("logger --tag twin a line")
         assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
         run(SERVER, "touch /run/may-return && systemctl start pmig-return")

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What pmig in a twin shares with the spare: a directory, and in it the socket of the [switch](crate::switch).
 
+use nix::mount::mount;
+use nix::mount::MsFlags;
+use std::fs;
 use std::io;
 use std::io::Read;
 use std::io::Write;
@@ -36,6 +39,23 @@ pub enum Gate {
 /// Returns the path of an entry of the shared directory, as the twin sees it.
 pub fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)
+}
+
+/// Lets containers with a user namespace mount procfs. The kernel wants a mount of it that nothing covers, and systemd-nspawn
+/// covers parts of `/proc` (`mount_too_revealing()`, fs/namespace.c).
+pub fn mount_whole_procfs() -> io::Result<()> {
+    let (point, flags) = (
+        path("proc"),
+        MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC,
+    );
+    fs::create_dir_all(&point)?;
+    Ok(mount(
+        Some("proc"),
+        &point,
+        Some("proc"),
+        flags,
+        None::<&str>,
+    )?)
 }
 
 /// Returns whether this host is a twin.

@@ -74,6 +74,7 @@ pub(super) fn release(record: &Record) -> io::Result<()> {
 /// The first step of a twin's boot. One that has no saved work starts the services from their data.
 pub fn enter_twin() -> io::Result<()> {
     sethostname(fs::read_to_string(inside::path(inside::HOSTNAME))?)?;
+    inside::mount_whole_procfs()?;
     Firewall::load(&inside::path(inside::FIREWALL))?
         .ok_or(io::ErrorKind::NotFound)?
         .apply()?;
