@@ -52,7 +52,7 @@ UNUSED = "/pmig /usr/include /usr/lib/{R,gcc,jvm,linux} /usr/libexec/gcc /usr/sh
 LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +300k ! -path '*/systemd*' ! -path '*/pmig/*'"
 # What the twin runs besides the work.
 USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
-        " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss")
+        " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss /usr/lib/podman/netavark")
 PROFILE = "profile tac /usr/bin/tac { file, deny /etc/hostname r, }"
 STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
     nft list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
