@@ -114,6 +114,7 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
                         "home_files.py locks",
         )
         .guests(3),
+        case("home_files_shm: /dev/shm is the home node's, and Python's multiprocessing works in it", "home_files.py shm").guests(3),
         case("home_files_ahead: files that were opened ahead are read, written, locked and unlinked before the freeze", "home_files.py ahead"),
         case(
             "served_sqlite_wal_excludes_the_home_node: a database that is opened away keeps its rows over two more moves",

@@ -48,7 +48,7 @@ def load():
     wait_for_cluster()
     # On one CPU, so that the guests leave the machine some time.
     work = "exec taskset 1 sha1sum /dev/zero"
-    jobs = [spawn(script) for script in (f"{work} >/dev/shm/balanced", f"SLURM_JOB_ID=1 {work}", work, work)]
+    jobs = [spawn(script) for script in (f": >/tmp/balanced; tail --pid $$ -f /tmp/balanced & {work}", f"SLURM_JOB_ID=1 {work}", work, work)]
     roots = start_orphan(0, work.removeprefix("exec "))
     poll(lambda: offers(1)["node1"]["load"] >= 5, "the load")
     assert "balancing is off" in run(0, f"{TOOL} balance --dry-run")
@@ -60,7 +60,7 @@ def load():
     first = poll(lambda: moved(0, "load: "), "a move")[0]
     # The next job must have used twice that migration's time, and has had a fifth of a CPU.
     poll(lambda: len(moved(0, "load: ")) == 2, "a second move", extra_seconds=10 * first["total_us"] / 1e6)
-    code = "file-not-served"
+    code = "inotify-leaves"
     poll(lambda: any(f"[{code}]" in one["reason"] for one in decisions(0)), "a refusal")
     assert {one["pid"] for one in moved(0, "load: ")} == {job.pid for job in jobs[2:]}, decisions(0)
     assert {one["pid"] for one in decisions(0) if one["failure"] == "not-movable"} == {jobs[0].pid}, decisions(0)
@@ -70,7 +70,7 @@ def load():
     for job in jobs:
         job.terminate()
         assert job.wait() == -signal.SIGTERM
-    os.unlink("/dev/shm/balanced")
+    os.unlink("/tmp/balanced")
 
 
 def grow(available):

@@ -282,36 +282,60 @@ def away():
     prepare(1)
     for host in (0, 1):
         run(host, f"mkdir -p {JOB}; cd {JOB}; echo {host} >both; touch -d @9 both")
-    script = "while read line <both; do echo $line >>/dev/shm/home-away; sleep 0.2; done"
+    # Of all that it can write, only /dev is the destination's.
+    script = "while read line <both; do test -e /dev/home-away && echo $line >>/dev/home-away; sleep 0.2; done"
     moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
-    until(0, "test -s /dev/shm/home-away")
-    is_refused(0, f"{moved.pid} node2", "file-not-served")
-    moved.options = "--accept file-not-served"
     moved.move(1, "files")
 
     def stop_home():
         ask("kill", 0)
         wait_for(lambda: not relays(1)[0]["connected"], "the link to end")
         until(1, f"grep -q fuse_ /proc/{moved.pid}/stack")
-        run(1, ": >/dev/shm/home-away")
+        run(1, ": >/dev/home-away")
 
     stop_home()
     status, text = ask("run", 1, f"{TOOL} --json explain {moved.pid}")
     assert status == 4 and "served-unreachable" in text, text
     # Longer than any limit of the client.
-    assert run(1, "sleep 20; cat /dev/shm/home-away") == ""
+    assert run(1, "sleep 20; cat /dev/home-away") == ""
     ask("start", 0)
-    until(1, "[ $(grep -c 0 /dev/shm/home-away) -ge 3 ]")
-    assert run(1, "sort -u /dev/shm/home-away").split() == ["0"]
+    until(1, "[ $(grep -c 0 /dev/home-away) -ge 3 ]")
+    assert run(1, "sort -u /dev/home-away").split() == ["0"]
 
     stop_home()
     run(1, f"{TOOL} sever {moved.pid}")
     # Its loop ends with the first error.
     moved.wait_for_end()
-    assert run(1, "cat /dev/shm/home-away") == ""
+    assert run(1, "cat /dev/home-away") == ""
     ask("start", 0)
     until(0, "! pgrep -x pmig-export")
-    run(0, "rm -f /dev/shm/home-away")
+    run(1, "rm /dev/home-away")
+
+
+def shm() -> None:
+    """/dev/shm is the home node's, for what the job has mapped and for what it first uses after the move."""
+    prepare(1, 2)
+    top = Path("/dev/shm")
+    (top / "input").write_text("staged")
+    job = Evaluator(JOB)
+    job("import multiprocessing.shared_memory; fork = multiprocessing.get_context('fork')")
+    job("named = multiprocessing.shared_memory.SharedMemory('named', True, 4096, track=False); count = fork.Value('i')")
+    job("def add(): count.acquire(); count.value += 1; count.release()")
+    for turn, host in enumerate((1, 2), 1):
+        job.move(host, *TIES)
+        job("open('/dev/shm/input').read()", "staged")
+        job("with open('/dev/shm/log', 'a') as log: log.write(socket.gethostname())")
+        job(f"named.buf[{turn}] = {turn}; workers = [fork.Process(target=add) for _ in range(4)]")
+        job("[one.start() for one in workers] and [one.join() for one in workers] and count.value", 4 * turn)
+        job("with fork.Pool(2) as pool: total = sum(pool.map(abs, range(-9, 0)))")
+        job("total", 45)
+        assert run(host, "find /dev/shm -user nobody") == ""
+    assert (top / "log").read_text() == "node2node3"
+    job.come_home()
+    job("add() or (count.value, bytes(named.buf[:3]))", (9, b"\0\1\2"))
+    assert (top / "named").read_bytes()[:3] == b"\0\1\2"
+    job.end()
+    run(0, "rm /dev/shm/{input,log,named}")
 
 
 def lost() -> None:
@@ -337,4 +361,4 @@ def lost() -> None:
     run(0, f"umount -l {JOB}")
 
 
-main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "ahead": ahead, "faults": faults, "away": away, "lost": lost})
+main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "ahead": ahead, "faults": faults, "away": away, "shm": shm, "lost": lost})

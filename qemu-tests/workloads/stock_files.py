@@ -212,7 +212,7 @@ def severed() -> None:
     for host in (0, 1):
         run(host, f"install -d -o nobody {WORK}; echo {host} >{WORK}/data; chown nobody {WORK}/data")
     steps = f"cat {WORK}/data; echo lost >{WORK}/data; touch {WORK}/new; id -u"
-    script = f"until [ -e /dev/shm/pmig-severed ]; do sleep 1; done; {{ {steps}; }} >/dev/shm/pmig-told 2>&1; exec sleep 9999"
+    script = f"until [ -e /dev/pmig-severed ]; do sleep 1; done; {{ {steps}; }} >/dev/pmig-told 2>&1; exec sleep 9999"
     user = "setpriv --reuid=65534 --regid=65534 --clear-groups"
     job = Moved(int(run(0, f"cd /; setsid {user} sh -c {shlex.quote(script)} </dev/null >/dev/null 2>&1 & echo $!")))
     job.options = "--home=always"
@@ -220,14 +220,14 @@ def severed() -> None:
     try:
         run(1, f"{TOOL} sever {job.pid}")
         until(0, "! pgrep -x pmig-export")
-        run(1, "touch /dev/shm/pmig-severed")
-        until(1, "grep -qx 65534 /dev/shm/pmig-told")
-        told = run(1, "cat /dev/shm/pmig-told")
+        run(1, "install -m 666 /dev/null /dev/pmig-told && touch /dev/pmig-severed")
+        until(1, "grep -qx 65534 /dev/pmig-told")
+        told = run(1, "cat /dev/pmig-told")
         assert told.count("Input/output error") == 3, told
         assert run(1, f"cd {WORK}; grep -H . *") == "data:1"
         assert refusals(1, f"migrate {job.pid} node1") == {"served-severed"}
     finally:
-        run(1, f"kill {job.pid}; rm -rf {WORK} /dev/shm/pmig-severed /dev/shm/pmig-told")
+        run(1, f"kill {job.pid}; rm -rf {WORK} /dev/pmig-severed /dev/pmig-told")
         run(0, f"rm -r {WORK}")
 
 

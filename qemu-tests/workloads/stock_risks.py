@@ -53,8 +53,7 @@ def migrations() -> None:
     job("socket.gethostname()", "node2")
     job("libc.inotify_add_watch(watch, b'..', 0x100)", 3)
     job("open('/dev/shm/closed', 'w').close()")
-    assert refusals(f"migrate {job.pid} node1") == {"directory-stays"}
-    job("os.unlink('/dev/shm/closed')")
+    run(0, "rm /dev/shm/closed")
     job.options = ""
     job.come_home()
     job.end()

@@ -928,25 +928,17 @@ fn the_files_of_its_user_are_compared_for_own_code() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_of_other_users_are_compared_once_they_are_used() {
+fn files_of_other_users_are_compared_even_before_they_are_used() {
     let mut host = Fixture::new();
     host.install("db", "", "/var/lib/db/");
-    let all = "/srv/assets/1 /srv/secret/1 /home/ann/1 /var/lib/db/1";
+    let all = "/srv/assets/1 /srv/old.tar /srv/secret/1 /home/ann/1 /var/lib/db/1";
     host.create(DB, all);
     let closed = fs::Permissions::from_mode(0o600);
     fs::set_permissions(host.place("/srv/secret/1"), closed).expect("a mode");
     host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
-    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
+    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
     host.mounts[0].options.push("noatime".into());
-    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
-    host.mounts[0].options.pop();
-    for path in all.split(' ') {
-        let written = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
-        let file = fs::File::open(host.place(path));
-        file.and_then(|file| file.set_times(written))
-            .expect("a time");
-    }
-    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
+    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets", "/srv/old.tar"]);
 }
 
 /// After random changes, the search that follows them agrees with a new survey.

@@ -307,12 +307,11 @@ impl<'a> Judge<'a> {
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
         let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
             || file.rights & libc::S_IROTH != 0 && self.may_have_read(file);
-        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file of its user. Another
-        // user's counts once it is used, unless a person or a package accounts for that.
-        let is_candidate = match is_own {
-            true => is_used || !is_loose_archive,
-            false => is_used && in_home.is_empty() && !self.area.is_of_system(evidence.lists),
-        };
+        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file that it can
+        // open, unless that is another user's and a person or a package accounts for it.
+        let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
+        let is_candidate = (is_used || !is_loose_archive)
+            && (is_own || is_reachable && in_home.is_empty() && !self.area.is_of_system(evidence.lists));
         if !is_candidate
             || file.is_empty()
             || in_home.iter().any(is_of_login)

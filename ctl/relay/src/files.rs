@@ -8,6 +8,8 @@ use std::path::PathBuf;
 
 /// The most data of deleted files and of /tmp that a server carries through a reboot. It passes through memory.
 pub const MAX_VOLATILE_BYTES: u64 = 256 << 20;
+/// The directories whose files it carries through that reboot.
+pub const VOLATILE: [&str; 2] = ["/tmp", "/dev/shm"];
 
 /// The credentials with which files are accessed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

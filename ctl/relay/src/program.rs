@@ -149,6 +149,7 @@ impl Spawned {
         setup: ClientSetup,
         mut view: ViewSetup,
         root: OwnedFd,
+        serves_shm: bool,
     ) -> io::Result<OwnedFd> {
         let (device, top) = self.new_file_system(&setup)?;
         view.device = file::status_of_cached(top.as_fd())?.device;
@@ -158,7 +159,7 @@ impl Spawned {
             &[root, second, device],
         )?;
         [&top, &fill_in].into_iter().try_for_each(init_read_ahead)?;
-        view::assemble(top, &fill_in, &view)
+        view::assemble(top, &fill_in, &view, serves_shm)
     }
 
     fn new_file_system(&self, setup: &ClientSetup) -> io::Result<(OwnedFd, OwnedFd)> {

@@ -30,6 +30,8 @@ pub const SYSTEM: [&str; 12] = [
     "/bin", "/boot", "/dev", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/proc", "/sbin",
     "/sys", "/usr",
 ];
+/// Programs keep their files there, as in `/tmp`. So it is the home node's, unlike the rest of `/dev`.
+pub const SHM: &str = "/dev/shm";
 /// What this host lacks in these comes from the home node.
 pub const FILLED_IN: [&str; 2] = ["/etc", "/usr"];
 /// The source of their overlayfs mounts.
@@ -107,13 +109,15 @@ pub(crate) fn assemble(
     system: OwnedFd,
     fill_in: &OwnedFd,
     setup: &ViewSetup,
+    serves_shm: bool,
 ) -> io::Result<OwnedFd> {
     setns::aside(|| {
         nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
         let none = None::<&str>;
         // Mount events propagate from the host, but not back to it.
         nix::mount::mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
-        let root = mount::copy_from_detached(system, [0])?.remove(0);
+        let mut served = mount::copy_from_detached(system, ["0".to_owned(), format!("0{SHM}")])?;
+        let root = served.remove(0);
         let is_filled_in = |path: &Path| FILLED_IN.iter().any(|one| path == Path::new(one));
         // overlayfs shows no mounts of its layers.
         let inner = mountinfo::of(THREAD_SELF)?.into_iter();
@@ -126,6 +130,7 @@ pub(crate) fn assemble(
                 copies.push((mount::copy_entry(&c_path(&path)?)?, path));
             }
         }
+        copies.extend(served.pop().filter(|_| serves_shm).map(|copy| (copy, SHM.into())));
         let stage = c_path(Path::new(STAGE))?;
         mount::attach(fill_in.as_fd(), &stage)?;
         let overlays = FILLED_IN.map(|path| Ok((overlay(path)?, PathBuf::from(path))));

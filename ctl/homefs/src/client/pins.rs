@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The nodes of a view that never wait for the home node: the mount points of this host, and the directories above them.
+//! The nodes of a view that never wait for the home node: the mount points of this host, the directories above them, and /dev/shm.
 //!
 //! Their dentries are valid for good, since the kernel detaches the mounts below one that is not. Such a directory stays the
 //! inode that it was at the start.
@@ -17,7 +17,9 @@ use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::CACHE_TIME;
 use pmig_relay::files::MountPoint;
+use pmig_relay::view;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -30,14 +32,17 @@ impl Client {
     pub(super) fn pin(&mut self, points: &[MountPoint]) {
         let root = self.nodes.pin_root();
         let mut directories = vec![root];
-        for point in points {
-            let mut names = point.path.iter().skip(1).peekable();
+        // It is mounted on this host's /dev, and comes first so that the home node's is its parent.
+        let shm = (Path::new(view::SHM), (Pin::Ancestor, true));
+        let own = points.iter().map(|point| (&*point.path, (Pin::MountPoint, point.is_directory)));
+        for (path, last) in [shm].into_iter().chain(own) {
+            let mut names = path.iter().skip(1).peekable();
             let mut parent = root;
             while let Some(name) = names.next() {
                 let name = name.as_bytes().to_vec();
                 let (pin, is_directory) = match names.peek() {
                     Some(_) => (Pin::Ancestor, true),
-                    None => (Pin::MountPoint, point.is_directory),
+                    None => last,
                 };
                 parent = self.nodes.pin(Entry { parent, name }, pin, is_directory);
                 if pin == Pin::Ancestor && !directories.contains(&parent) {

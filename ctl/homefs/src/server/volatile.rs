@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Carries through a reboot the files that it would destroy: open deleted files, and the user's entries of /tmp that the
-//! processes have used, each with all that he owns below it.
+//! Carries through a reboot the files that it would destroy: open deleted files, and the user's entries of /tmp and /dev/shm that
+//! the processes have used, each with all that he owns below it.
 //!
 //! They are read and created with the user's rights, and nothing that exists is replaced.
 //! The agent's archive of /tmp has usually put the named files back before, and they are then only recognized.
@@ -16,6 +16,7 @@ use nix::sys::stat::Mode;
 use nix::sys::stat::SFlag;
 use nix::unistd;
 use pmig_relay::files::MAX_VOLATILE_BYTES;
+use pmig_relay::files::VOLATILE;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use serde::Deserialize;
@@ -68,10 +69,15 @@ fn resolve(root: &File, path: &Path) -> io::Result<File> {
     paths::resolve(root, path.as_os_str().as_bytes())
 }
 
-/// Returns the entry of /tmp that leads to a file.
+/// Returns the [`VOLATILE`] directories, below the root directory.
+fn volatile() -> [&'static Path; 2] {
+    VOLATILE.map(|path| Path::new(&path[1..]))
+}
+
+/// Returns the entry of one of those that leads to a file.
 fn top_of(trail: &Trail) -> Option<PathBuf> {
-    let name = trail.path().strip_prefix(TMP).ok()?.iter().next()?;
-    Some(Path::new(TMP).join(name))
+    let top = |parent: &Path| Some(parent.join(trail.path().strip_prefix(parent).ok()?.iter().next()?));
+    volatile().into_iter().find_map(top)
 }
 
 impl VolatileFiles {
@@ -111,8 +117,8 @@ impl VolatileFiles {
     fn visit(&mut self, root: &File, path: &Path, left: &mut BTreeSet<PathBuf>) -> io::Result<()> {
         let file = resolve(root, path)?;
         let status = file.metadata()?;
-        let is_mount =
-            status.is_dir() && status.dev() != resolve(root, Path::new(TMP))?.metadata()?.dev();
+        let parent = path.parent().unwrap_or(path);
+        let is_mount = status.is_dir() && status.dev() != resolve(root, parent)?.metadata()?.dev();
         if !is_mount && self.add(root, &file)? && status.is_dir() {
             for child in fs::read_dir(link(&file))? {
                 left.insert(path.join(child?.file_name()));
@@ -157,7 +163,7 @@ impl VolatileFiles {
     pub(super) fn restore(mut self, root: &File) -> (Renewed, Option<String>) {
         let (mut renewed, mut created) = (Renewed::new(), Vec::new());
         // Another user may have taken the name of a directory since the boot.
-        let mut trusted = HashSet::from([Path::new(TMP)]);
+        let mut trusted = HashSet::from(volatile());
         let entries = std::mem::take(&mut self.entries);
         for (trail, entry) in &entries {
             let path = trail.path();

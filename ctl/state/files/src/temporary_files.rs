@@ -6,18 +6,15 @@
 //! directory, has the mode that mkstemp(3) sets, belongs to the process's user, is younger than the process, and has
 //! its path in the process's heap or arguments.
 
-use crate::trees::restore::written_files_except;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
-use pmig_host::paths::path_of;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
-use pmig_wire::mm::vma;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -86,58 +83,20 @@ pub(crate) fn find(tree: &Tree) -> io::Result<BTreeSet<Vec<u8>>> {
     Ok(found)
 }
 
-/// Returns the entries of /dev/shm that the job may have written on this host and closed. They may as well belong to another job of
-/// its user, which is certain only while that has them open.
-fn closed_in_shm(tree: &Tree) -> Vec<PathBuf> {
-    let search = |first: &Image| {
-        let since = started(first)?.unwrap_or(SystemTime::UNIX_EPOCH);
-        let mut found = unused_entries(tree, Path::new(SHM), first.file_user().0, since)?;
-        found.retain(|path| !tree.is_private(path.as_os_str().as_bytes()));
-        if !found.is_empty() {
-            let job = Vec::from_iter(tree.processes.iter().map(Image::host_pid));
-            let of_others = written_files_except(&[], &job)?;
-            found.retain(|path| !of_others.contains(path.as_os_str().as_bytes()));
-        }
-        found.truncate(MAX_NOTES);
-        io::Result::Ok(found)
-    };
-    let found = tree.first().map_or(Ok(Vec::new()), search);
-    found.unwrap_or_else(|_| vec![SHM.into()])
-}
-
-/// Names what a visitor leaves in the /dev/shm of this host.
+/// Names the entries of this host's /dev/shm that a visitor may have written, if its view has that. They may as well belong to another
+/// job of its user.
 pub fn left_in_shm(tree: &Tree) -> Vec<Found> {
-    if !tree.homefs.is_away() {
+    let has_ours = tree.homefs.is_away() && !tree.homefs.serves(SHM.as_bytes());
+    let Some(first) = tree.first().filter(|_| has_ours) else {
         return Vec::new();
-    }
-    let risk = |path: PathBuf| Found::at(&source::DIRECTORY_STAYS, &path, "");
-    closed_in_shm(tree).into_iter().map(risk).collect()
-}
-
-/// Names the files in /dev/shm that a job writes as it leaves its home node, also now and then. Each host has its own /dev/shm, so
-/// its user would not find the output. What it writes through a mapping is shared memory, and moves with the job.
-pub fn written_in_shm(tree: &Tree) -> Vec<Found> {
-    let image = tree.homefs.image.as_ref();
-    if !image.is_some_and(|image| image.view.is_some() && image.home.is_none()) {
-        return Vec::new();
-    }
-    let vmas = tree.processes.iter().flat_map(|image| &image.vmas);
-    let flags = vma::SHARED | vma::WRITE;
-    let shared = vmas.filter(|vma| vma.flags.get() & flags == flags);
-    let mapped = HashSet::<u32>::from_iter(shared.map(|vma| vma.file.get()));
-    let closed = closed_in_shm(tree);
-    let mut written = BTreeSet::from_iter(closed.iter().map(PathBuf::as_path));
-    let in_shm = || {
-        let all = tree.files.iter().filter(|file| file.can_be_offered());
-        all.filter(|file| path_of(&file.path).starts_with(SHM) && !tree.is_private(&file.path))
     };
-    for file in in_shm().filter(|file| file.is_writable()) {
-        if !in_shm().any(|other| other.object() == file.object() && mapped.contains(&other.id())) {
-            written.insert(path_of(&file.path));
-        }
-    }
-    let risk = |path| Found::at(&source::FILE_NOT_SERVED, path, "");
-    written.into_iter().map(risk).collect()
+    let left = started(first).and_then(|since| {
+        let since = since.unwrap_or(SystemTime::UNIX_EPOCH);
+        unused_entries(tree, Path::new(SHM), first.file_user().0, since)
+    });
+    let risk = |path: &PathBuf| Found::at(&source::DIRECTORY_STAYS, path, "");
+    let left = left.unwrap_or_else(|_| vec![SHM.into()]);
+    left.iter().take(MAX_NOTES).map(risk).collect()
 }
 
 /// Returns the entries of `uid` in `directory` that were modified `since` then, and are no files of `tree`.

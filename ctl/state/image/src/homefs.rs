@@ -77,6 +77,9 @@ pub struct View {
     pub is_temporary: bool,
     /// Whether a host has got it from a source that may only act for the user. It stays so on all further hosts.
     pub is_confined: bool,
+    /// Whether [`view::SHM`] is the home node's. A job that has left under 0.17.0 has that of its host. One more byte says so.
+    #[serde(skip)]
+    pub serves_shm: bool,
 }
 
 impl View {
@@ -150,6 +153,10 @@ impl HomefsImage {
         let view = match postcard::take_from_bytes(rest) {
             _ if rest.is_empty() => None,
             Ok((view, [])) => Some(view),
+            Ok((view, [1])) => Some(View {
+                serves_shm: true,
+                ..view
+            }),
             _ => return None,
         };
         Some(Self { view, ..image })
@@ -165,6 +172,7 @@ impl HomefsImage {
     pub fn to_bytes(&self) -> Vec<u8> {
         // Only sequences of unknown length fail to encode.
         let bytes = match &self.view {
+            Some(view) if view.serves_shm => postcard::to_vec(&(self, view, true)),
             Some(view) => postcard::to_vec(&(self, view)),
             None => postcard::to_vec(self),
         };
@@ -220,7 +228,8 @@ impl HomefsRecords {
                 .any(|one| is_below(path, one.path.as_os_str().as_bytes())),
             None => view.may_share(path),
         };
-        let is_at_home = (path == b"/" || is_plain(path)) && !is_system(path) && !is_own;
+        let is_shm = view.serves_shm && is_below(path, view::SHM.as_bytes());
+        let is_at_home = (path == b"/" || is_plain(path)) && (is_shm || !is_system(path) && !is_own);
         is_at_home || self.filled_in.iter().any(|one| one == path)
     }
 
@@ -299,6 +308,7 @@ mod tests {
                 pids: vec![7],
                 is_temporary: false,
                 is_confined: false,
+                serves_shm: false,
             },
         );
         let golden = b"\0\0\0\0\x01\0\x01/\0\0\x01\x02/n\x03nfs\x03s:/\x01/\x01\x07\0\0";
@@ -322,6 +332,13 @@ mod tests {
         ];
         let served = |records: &HomefsRecords| paths.map(|path| records.serves(path.as_bytes()));
         assert_eq!(served(&records), [true, true, false, false, false, false]);
+        let mut with_shm = records.clone();
+        let image = with_shm.image.as_mut().expect("an image");
+        image.view.as_mut().expect("a view").serves_shm = true;
+        assert_eq!(image.to_bytes(), [&bytes[..], &[1]].concat());
+        assert_eq!(HomefsImage::from_bytes(&image.to_bytes()).as_ref(), Some(&*image));
+        assert_eq!([&records, &with_shm].map(|own| own.serves(b"/dev/shm/a")), [false, true]);
+        assert!(!with_shm.serves(b"/dev/null"));
         let mut with_disk = records.clone();
         let view = with_disk.image.as_mut().and_then(|own| own.view.as_mut());
         let network = &mut view.expect("a view").network;

@@ -93,6 +93,7 @@ fn messages_and_images_keep_their_bytes() {
         pids: vec![1001],
         is_temporary: true,
         is_confined: false,
+        serves_shm: false,
     };
     let buffer = Message::Channel(1002, Event::PassedSendBuffer(1003));
     let lines = [

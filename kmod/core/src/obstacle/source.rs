@@ -178,9 +178,6 @@ obstacles! {
     VISIT_IMPOSSIBLE, Refusal, Source, "P6", "visit-impossible",
         "the home node cannot serve {object}",
         "let the process emigrate instead, with --copy-files or --home=never";
-    FILE_NOT_SERVED, Risk, Source, "P6", "file-not-served",
-        "the job would go on writing to a copy of {object}, which stays on the destination",
-        "have it write outside /dev/shm, where its files stay on this host";
     FILE_VOLATILE, Risk, Source, "P6", "file-volatile",
         "the reboot would delete files of the job's user, such as {object}",
         "move them to a disk or to the user's own directory in /tmp, or delete them";

@@ -59,7 +59,6 @@ impl Resource for HomefsResource {
                 if mode == CaptureMode::Running {
                     found.extend(temporary_files::left_in_shm(tree));
                 }
-                found.extend(temporary_files::written_in_shm(tree));
                 found.extend(deleted::refusals(tree));
                 found.extend(shared::refusals(tree));
                 found.extend(network::refusals(tree));

@@ -285,7 +285,7 @@ pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(NewClient, Prepare
             let root = export::open_all(image)?
                 .pop()
                 .ok_or(io::ErrorKind::InvalidData)?;
-            client.mount_view(setup, view, root)?
+            client.mount_view(setup, view, root, own.serves_shm)?
         }
         None => mount_directories(&client, setup, image)?,
     };

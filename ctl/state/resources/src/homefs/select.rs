@@ -27,6 +27,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::SurveyOptions;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::MAX_VOLATILE_BYTES;
+use pmig_relay::files::VOLATILE;
 use pmig_relay::program;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -212,14 +213,16 @@ fn is_restored(of: &OpenFile, uid: u32) -> bool {
     if of.has(open::UNLINKED) {
         return of.kind() == FileKind::Regular;
     }
-    let (path, tmp) = (path_of(&of.path), Path::new("/tmp"));
-    let mut below = path.ancestors().take_while(|one| *one != tmp);
-    let device = tmp.metadata().ok().map(|own| own.dev());
-    path.starts_with(tmp)
-        && below.all(|one| {
-            one.metadata()
-                .is_ok_and(|own| own.uid() == uid && Some(own.dev()) == device)
-        })
+    let path = path_of(&of.path);
+    VOLATILE.map(Path::new).into_iter().any(|top| {
+        let mut below = path.ancestors().take_while(|one| *one != top);
+        let device = top.metadata().ok().map(|own| own.dev());
+        path.starts_with(top)
+            && below.all(|one| {
+                one.metadata()
+                    .is_ok_and(|own| own.uid() == uid && Some(own.dev()) == device)
+            })
+    })
 }
 
 /// Sets the image for a first migration.
@@ -234,6 +237,7 @@ fn visit(tree: &mut Tree, options: &SurveyOptions) -> Result<Vec<Found>, Capture
         network: table::own().map_err(io("list the mounts"))?,
         is_temporary: options.home == HomeMode::Temporary,
         is_confined: false,
+        serves_shm: true,
         pids: intercept::other_pids(tree, user.uid).map_err(io("list the processes"))?,
     };
     let (uid, mut sizes) = (user.uid, HashMap::new());

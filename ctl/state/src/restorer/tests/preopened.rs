@@ -233,6 +233,7 @@ fn the_threads_that_open_served_files_miss_none_and_end() {
         network: Vec::new(),
         is_temporary: false,
         is_confined: false,
+        serves_shm: true,
         pids: Vec::new(),
     };
     tree.homefs.image = HomefsImage::of_view(MigrationId::HIDDEN, user, view);
