@@ -931,14 +931,19 @@ fn the_files_of_its_user_are_compared_for_own_code() {
 fn files_of_other_users_are_compared_even_before_they_are_used() {
     let mut host = Fixture::new();
     host.install("db", "", "/var/lib/db/");
-    let all = "/srv/assets/1 /srv/old.tar /srv/secret/1 /home/ann/1 /var/lib/db/1";
+    let all = "/srv/assets/1 /srv/closed/1 /srv/old.tar /srv/secret/1 /home/ann/1 /var/lib/db/1";
     host.create(DB, all);
     let closed = fs::Permissions::from_mode(0o600);
-    fs::set_permissions(host.place("/srv/secret/1"), closed).expect("a mode");
+    for path in ["/srv/secret/1", "/srv/closed"] {
+        fs::set_permissions(host.place(path), closed.clone()).expect("a mode");
+    }
     host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
     assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
     host.mounts[0].options.push("noatime".into());
-    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets", "/srv/old.tar"]);
+    assert_eq!(
+        compared(&host.discover("own.service")),
+        ["/srv/assets", "/srv/old.tar"]
+    );
 }
 
 /// After random changes, the search that follows them agrees with a new survey.
@@ -1167,7 +1172,12 @@ fn apache_is_known_to_rewrite_its_pid_file() {
 fn a_tree_that_is_too_large_is_a_risk_if_own_code_can_reach_it() {
     let mut host = Fixture::new();
     let fill = |host: &Fixture, directory: &str, count: u32| {
-        (0..count).for_each(|number| host.create(0, &format!("{directory}/{number}")));
+        for path in (0..count).map(|number| format!("{directory}/{number}")) {
+            host.create(0, &path);
+            // So many readable ones could not be compared.
+            fs::set_permissions(host.place(&path), fs::Permissions::from_mode(0o600))
+                .expect("a mode");
+        }
     };
     host.create(0, "/srv/a/ /srv/b/ /srv/c/");
     fill(&host, "/data", 1_500);

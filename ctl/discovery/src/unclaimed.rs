@@ -214,9 +214,9 @@ impl Area {
     ) -> io::Result<bool> {
         // What root keeps there is the state of the operating system, or of a service that runs as root.
         let skips_root = self.is_packaged && !reader.is_root() && !self.path.starts_with(WEB_ROOT);
-        let mut pending = VecDeque::from([self.path.clone()]);
+        let mut pending = VecDeque::from([(self.path.clone(), true)]);
         for _ in 0..limit {
-            let Some(path) = pending.pop_front() else {
+            let Some((path, is_reachable)) = pending.pop_front() else {
                 break;
             };
             if is_claimed(&path)
@@ -234,9 +234,16 @@ impl Area {
             let counts = reader.is_account(uid)
                 || !self.is_scratch && inode.len() > 0 && (uid != 0 || !skips_root);
             if inode.is_dir() {
-                pending.extend(host.children(&path)?);
+                let is_reachable = is_reachable && reader.may_enter(&inode);
+                pending.extend(
+                    host.children(&path)?
+                        .into_iter()
+                        .map(|child| (child, is_reachable)),
+                );
             } else if inode.is_file() && counts {
-                self.files.push(DataFile::new(path, &inode, reader));
+                let mut file = DataFile::new(path, &inode, reader);
+                file.rights *= u32::from(is_reachable || reader.is_account(uid));
+                self.files.push(file);
             }
         }
         Ok(pending.is_empty())
@@ -311,7 +318,8 @@ impl<'a> Judge<'a> {
         // open, unless that is another user's and a person or a package accounts for it.
         let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
         let is_candidate = (is_used || !is_loose_archive)
-            && (is_own || is_reachable && in_home.is_empty() && !self.area.is_of_system(evidence.lists));
+            && (is_own
+                || is_reachable && in_home.is_empty() && !self.area.is_of_system(evidence.lists));
         if !is_candidate
             || file.is_empty()
             || in_home.iter().any(is_of_login)
