@@ -7,7 +7,7 @@ import json
 from home_harness import ask, is_active, main, run, until, write
 from stock_maintenance import SERVER, reboot, shown
 
-DRAIN = "pmigctl drain --temporary --system --to node1"
+DRAIN = "pmigctl drain --temporary --system --no-twin --to node1"
 PACKAGED = ["redis-server", "nginx", "memcached"]
 # Settings that daemons of the host have too. The first is that of Debian's supervisor.
 OWN = {"supervising": "KillMode=process", "early": "[Unit]\nDefaultDependencies=no", "resolver": "[Unit]\nBefore=nss-lookup.target", "plain": ""}
@@ -98,7 +98,7 @@ def linked_at_shutdown() -> None:
     # The database is refused, because node1 runs its own.
     start({"database": ""}, (0, SERVER))
     start({"application": "[Unit]\nAfter=database.service", "unrelated": ""})
-    run(SERVER, "printf '%s\\n' PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system >>/etc/default/pmig && systemctl enable --now pmig-drain")
+    run(SERVER, "printf '%s\\n' PMIG_DRAIN_TO=node1 'PMIG_DRAIN_OPTIONS=\"--system --no-twin\"' >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
     assert is_active(0, "unrelated") and not is_active(0, "application")
 

@@ -125,7 +125,7 @@ def one_service() -> None:
 def at_shutdown() -> None:
     runs_on = redis_with_data(0)
     container_checks = incus(0, ExitStack())
-    settings = "PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system PMIG_DRAIN_RECALL=yes"
+    settings = "PMIG_DRAIN_TO=node1 'PMIG_DRAIN_OPTIONS=\"--system --no-twin\"' PMIG_DRAIN_RECALL=yes"
     run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
     run(SERVER, "while systemctl list-jobs | grep -q pmig || systemctl --quiet is-active pmig-recall; do sleep 2; done")
@@ -371,13 +371,13 @@ def runtime_file(_spare: int, _: ExitStack) -> list[Check]:
 def unsaved_file(_spare: int, _: ExitStack) -> list[Check]:
     """A file of a job's user that no archive would have."""
     run(SERVER, "install -d -m 1777 /tmp/roots && runuser -u user -- sh -c 'echo closed >/tmp/roots/lost'")
-    plan = run(SERVER, "pmigctl --json drain --temporary --system --to node3 --dry-run; rm -r /tmp/roots")
+    plan = run(SERVER, "pmigctl --json drain --temporary --system --no-twin --to node3 --dry-run; rm -r /tmp/roots")
     assert "file-volatile" in plan and "/tmp/roots/lost" in plan, plan
     return []
 
 
 def drain_server() -> None:
-    shown(SERVER, "pmigctl drain --temporary --system --to node3")
+    shown(SERVER, "pmigctl drain --temporary --system --no-twin --to node3")
 
 
 def update_kernel() -> None:

@@ -7,7 +7,8 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import groupby, pairwise
 
@@ -16,6 +17,7 @@ from home_harness import (
     ask,
     changed,
     codes,
+    is_active,
     main,
     main_pid,
     pmigctl,
@@ -25,7 +27,15 @@ from home_harness import (
     wait_for,
     write,
 )
-from stock_maintenance import CLIENT_TIMEOUT, REDIS, SERVER, shown, temporary_file, tmux
+from stock_maintenance import (
+    CLIENT_TIMEOUT,
+    REDIS,
+    SERVER,
+    reboot,
+    shown,
+    temporary_file,
+    tmux,
+)
 from stock_reboot import (
     ADDRESS,
     LOAD_NFTABLES,
@@ -49,7 +59,8 @@ SOCKET = "/run/redis/redis.sock"
 PROFILES = "sort /sys/kernel/security/apparmor/profiles"
 # The guests copy slowly, and have many programs that these servers do not run.
 UNUSED = "/pmig /usr/include /usr/lib/{R,gcc,jvm,linux} /usr/libexec/gcc /usr/share/{R,X11,i18n,java,javascript,nodejs,tcltk} /var/lib/dpkg"
-LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +300k ! -path '*/systemd*' ! -path '*/pmig/*'"
+SCRIPTS = "/usr/lib/{postgresql,python3*} /usr/lib/x86_64-linux-gnu/{gconv,perl*} /usr/share/{perl*,postgresql,zoneinfo} /var/cache /var/lib/mysql"
+LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +150k ! -path '*/systemd*' ! -path '*/pmig/*'"
 # What the twin runs besides the work.
 USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
         " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss /usr/lib/podman/netavark")
@@ -61,16 +72,18 @@ STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*mac
 def prepare() -> None:
     prepare_boot()
     run(SPARE, f"test -e /usr/bin/systemd-nspawn || {HERE}/install_nspawn.sh")
+    run(SERVER, "sed -i /^Storage=/d /etc/systemd/journald.conf.d/pmig.conf && systemctl restart systemd-journald && journalctl --flush")
     run(SERVER, f"{LARGE} -exec touch -ad @0 {{}} + && echo '{PROFILE}' | apparmor_parser --replace")
 
 
-def departure() -> str:
-    """Returns the command that moves the work out, without the large files that nothing has read since `prepare`."""
+def departure(more: str = SCRIPTS) -> str:
+    """Returns the command that moves the work out, without `more` and the large files that nothing has read since `prepare`."""
     run(SERVER, f"for program in $(which {USED}); do ldd $program; head -c1 $program; done >/dev/null")
     # A service with `ProtectSystem=` leaves no access time.
     run(SERVER, "grep -hos ' /usr/.*' /proc/[0-9]*/maps | sort -u | xargs head -qc1 >/dev/null; true")
-    left = run(SERVER, f"ls -d {UNUSED}; {LARGE} -atime +999 | grep -vFf <(ls -d {UNUSED})").split("\n")
+    left = run(SERVER, f"ls -d {UNUSED} {more}; {LARGE} -atime +999 | grep -vFf <(ls -d {UNUSED} {more})").split("\n")
     write(SERVER, "/var/tmp/left", " ".join(f"--leave-dir {path}" for path in left if " " not in path))
+    run(SPARE, "sync")
     return "pmigctl reboot --via node3 $(</var/tmp/left)"
 
 
@@ -119,7 +132,7 @@ def pings(address: str = ADDRESS) -> Iterator[list[float]]:
     print(f"RESULT the longest waits of a client: {[round(wait, 1) for wait in waits[-3:]]} s")
 
 
-def is_answered(times: list[float]) -> None:
+def is_answered(times: list[float] | list[int]) -> None:
     count = len(times)
     wait_for(lambda: len(times) > count + 5, "answers")
 
@@ -161,7 +174,6 @@ def small_spare(_spare: int, _: ExitStack) -> list[Check]:
 def reboots(parts: list[Part]) -> None:
     """The server goes from Debian's kernel to the newest. Its boot waits until the client has been served meanwhile."""
     prepare()
-    run(SERVER, "sed -i /^Storage=/d /etc/systemd/journald.conf.d/pmig.conf && systemctl restart systemd-journald && journalctl --flush")
     write(SERVER, "/etc/sysctl.d/swap.conf", "vm.swappiness = 7\n")
     hold_return()
     run(SERVER, "ssh-keygen -A && systemctl unmask ssh && systemctl enable --now ssh")
@@ -169,7 +181,7 @@ def reboots(parts: list[Part]) -> None:
     run(SERVER, f"echo 'unixsocket {SOCKET}' >>/etc/redis/redis.conf")
     with ExitStack() as stack:
         checks = [check for part in parts for check in part(0, stack)]
-        command, profiles = departure(), run(SERVER, PROFILES)
+        command, profiles = departure(SCRIPTS if parts == [redis] else ""), run(SERVER, PROFILES)
         before, times = run(SPARE, STATE_OF_SPARE), stack.enter_context(pings())
         ask("show", SERVER, "node2# pmigctl reboot --via node3")
         ask("upgrade-by", SERVER, f"{command} &>{OUTPUT} || {{ cat {OUTPUT}; false; }}")
@@ -287,6 +299,84 @@ def no_module() -> None:
         is_answered(times)
 
 
+def maintenance() -> None:
+    """A drain lasts through a reboot and an upgrade of the running program. That of a shutdown ends with the next boot."""
+    prepare()
+    start_redis()
+    departure()
+    pid, program = main_pid(SERVER, REDIS), "/usr/bin/redis-check-rdb"
+    with pings() as times:
+        drain = "pmigctl drain --temporary --system --to node3 --keep-twin $(</var/tmp/left)"
+        assert "The work runs on node3" in run(SERVER, drain) and "already" in run(SERVER, f"{drain} 2>&1")
+        reboot()
+        is_answered(times)
+        assert pmigctl(SERVER, "status")["twin_on"] == "node3" and not is_active(SERVER, "pmig-return")
+        with changed(SERVER, f"mv {program} /root && cp /usr/bin/true {program}", f"mv /root/redis-check-rdb {program}"):
+            assert pmigctl(SERVER, "undrain --recall")["reboot"]["kept"] == [f"{REDIS}.service"], journals()
+            run(SERVER, f"cmp /usr/bin/true {program} && cmp /proc/{pid}/exe /root/redis-check-rdb")
+        assert not pmigctl(SERVER, "status")["drained"]
+        is_answered(times)
+        settings = f'PMIG_DRAIN_TO=node3\nPMIG_DRAIN_RECALL=yes\nPMIG_DRAIN_OPTIONS="--system {run(SERVER, "cat /var/tmp/left")}"\n'
+        write(SERVER, "/etc/default/pmig.more", settings)
+        run(SERVER, "cat /etc/default/pmig.more >>/etc/default/pmig && systemctl enable --now pmig-drain")
+        write(SERVER, "/etc/systemd/system/pmig-recall.service.d/wait.conf", "[Unit]\nConditionPathExists=/run/may-return\n")
+        reboot()
+        is_answered(times)
+        assert pmigctl(SERVER, "status").get("twin_on") == "node3", run(SERVER, "journalctl --boot -1 --unit 'pmig*' --lines 40")
+        run(SERVER, "touch /run/may-return && systemctl start pmig-recall")
+        run(SERVER, f"while test -e {AWAY} && ! systemctl --quiet is-failed pmig-recall; do sleep 1; done")
+        is_answered(times)
+    assert main_pid(SERVER, REDIS) == pid, journals()
+
+
+def resets(host: int) -> None:
+    """`host` is reset in each phase of both ways. One copy runs at any time, and it has each write that a client was told of."""
+    prepare()
+    start_redis()
+    run(SERVER, "echo 'appendfsync always' >>/etc/redis/redis.conf && systemctl restart redis-server")
+    command, twin = f"{departure()} --no-reboot --keep-twin", f"{TWINS}/node2"
+    run(SERVER, "sync")
+
+    def has_stage(file: str, stages: str) -> str:
+        return f"""test -e {file} && {{ read -rd '' text <{file}; [[ $text =~ \\"stage\\":\\{{?\\"({stages}) ]]; }}"""
+
+    out, back = {
+        SERVER: (["test -e /var/lib/pmig/reboot/commit.json", has_stage(AWAY, "away")],
+                 ["test -e /.pmig-twin/files", has_stage(AWAY, "staged|back|home"), has_stage(AWAY, "back|home")]),
+        SPARE: ([has_stage(f"{twin}/twin.json", "copy"), has_stage(f"{twin}/twin.json", "owner")],
+                [f"test -e {twin}/trees/_2f/var/lib/pmig/reboot/commit.json", has_stage(f"{twin}/twin.json", "returned")]),
+    }[host]
+    counts, is_over = [0], threading.Event()
+
+    def count() -> None:
+        while not is_over.wait(0.5):
+            with suppress(OSError), socket.create_connection((ADDRESS, 6379), 2) as client:
+                client.sendall(b"incr count\r\n")
+                if (reply := client.recv(99)).startswith(b":"):
+                    counts.append(int(reply[1:]))
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        client = pool.submit(count)
+        stack.callback(is_over.set)
+        for condition in out + back:
+            if condition in back:
+                assert "The work runs on node3" in run(SERVER, command), journals()
+                is_answered(counts)
+            step = "pmigctl reboot --recall" if condition in back else command
+            watch = f"until {condition}; do sleep 0.005; done; pkill -STOP -x pmigctl"
+            run(SERVER, f"systemd-run --quiet --unit pmig-asks --collect bash -c {shlex.quote(step.replace('$', '$$'))}")
+            run(host, f"chrt --fifo 1 bash -c {shlex.quote(watch)}")
+            ask("crash", host)
+            until(SERVER, "! systemctl --quiet is-active pmig-asks && pmigctl status")
+            run(SERVER, f"until test ! -e {AWAY} -a ! -e /var/lib/pmig/reboot; do pmigctl reboot --recall; sleep 2; done")
+            is_answered(counts)
+            until(SPARE, "! pgrep -x redis-server")
+            assert run(SERVER, "pgrep -x redis-server") == str(main_pid(SERVER, REDIS)), condition
+            assert all(earlier < later for earlier, later in pairwise(counts)), (condition, counts)
+            print(f"RESULT {counts[-1]} writes after a reset at: {condition}")
+    client.result()
+
+
 def failures() -> None:
     """The twin outlives a reset of the spare. Once the server has taken its work back, the twin does not run again."""
     prepare()
@@ -327,5 +417,5 @@ if __name__ == "__main__":
             "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
             "server": partial(reboots, [firewall, redis, podman, timer, tmux, temporary_file, outgoing]),
         }
-        | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, failures)}
+        | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, maintenance, resets, failures)}
     )

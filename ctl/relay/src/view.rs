@@ -130,7 +130,12 @@ pub(crate) fn assemble(
                 copies.push((mount::copy_entry(&c_path(&path)?)?, path));
             }
         }
-        copies.extend(served.pop().filter(|_| serves_shm).map(|copy| (copy, SHM.into())));
+        copies.extend(
+            served
+                .pop()
+                .filter(|_| serves_shm)
+                .map(|copy| (copy, SHM.into())),
+        );
         let stage = c_path(Path::new(STAGE))?;
         mount::attach(fill_in.as_fd(), &stage)?;
         let overlays = FILLED_IN.map(|path| Ok((overlay(path)?, PathBuf::from(path))));

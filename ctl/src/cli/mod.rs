@@ -591,9 +591,24 @@ pub(crate) struct DrainArgs {
     /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
     #[arg(long)]
     pub(crate) sever: bool,
-    /// This host will come back: it stays drained until `undrain --recall`, and jobs wait for its files through the reboot
+    /// This host will come back: it stays drained until `undrain --recall`, and jobs wait for its files through the reboot.
+    /// With --system, all the work moves into a twin of this host
     #[arg(long, conflicts_with_all = ["sever", "checkpoint"])]
     pub(crate) temporary: bool,
+    /// Move the services into the destination's own system, and not into a twin
+    #[arg(long, requires = "system")]
+    pub(crate) no_twin: bool,
+    /// Do not give the twin this path (repeatable)
+    #[arg(
+        long,
+        value_name = "DIR",
+        requires = "system",
+        conflicts_with = "no_twin"
+    )]
+    pub(crate) leave_dir: Vec<PathBuf>,
+    /// Keep the twin's files on the spare, so that the next drain sends only what has changed
+    #[arg(long, requires = "system", conflicts_with = "no_twin")]
+    pub(crate) keep_twin: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
     #[arg(long, value_name = "DIR", value_parser = parse_directory)]
     pub(crate) checkpoint: Option<PathBuf>,

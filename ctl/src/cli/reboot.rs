@@ -62,6 +62,9 @@ pub(crate) struct TwinArgs {
     /// Start the work here from the data of its departure; only if the spare is lost
     #[arg(long, conflicts_with_all = ["via", "recall", "dry_run", "except", "kexec", "kernel"])]
     pub(crate) take_back: bool,
+    /// Whether a drain asks, so that the work stays away until the recall.
+    #[arg(skip)]
+    pub(crate) is_drain: bool,
 }
 
 /// The values of `--prefer`.
@@ -95,6 +98,8 @@ pub(crate) enum TwinStep {
     Enter,
     /// On its server: pass the work's packets on
     Bounce,
+    /// On its server: fail unless the work is to come back by itself
+    IsDue,
 }
 
 /// What the units of a boot do after `reboot`.

@@ -12,6 +12,7 @@ use crate::cmd::drain_text;
 use crate::cmd::interrupt;
 use crate::cmd::table;
 use crate::cmd::ties;
+use crate::cmd::twin;
 use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::poll::poll;
@@ -86,6 +87,9 @@ pub(super) fn run(
         system: arguments.system,
         excepted: Vec::new(),
     };
+    if arguments.temporary && arguments.system && !arguments.no_twin && criteria.is_whole_host() {
+        return twin::drain(context, arguments, verbose);
+    }
     let excepted_users: anyhow::Result<Vec<u32>> = arguments
         .except_user
         .iter()

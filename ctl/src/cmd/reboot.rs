@@ -155,6 +155,7 @@ fn request_for(arguments: &RebootArgs, all: &ServerWork, ending: Option<Ending>)
             spare,
             left: arguments.twin.leave_dir.clone(),
             keeps_twin: arguments.twin.keep_twin,
+            is_drain: arguments.twin.is_drain,
         }),
     }
 }
@@ -269,16 +270,18 @@ fn plan_and_reboot(
         next_kernel::files(&kernel)?;
     }
     let (mut dropped, mut attempts) = (Vec::new(), 0);
+    // A twin gets all the work, or none.
+    let drops = arguments.at_shutdown && arguments.twin.via.is_none();
     loop {
         let all = find_work(arguments, &dropped)?;
         let plan = make_plan(context, arguments, &kernel, &all)?;
         let mut must_repeat = |name: &str, failure: &Failure| {
-            attempts += usize::from(!arguments.at_shutdown);
-            if arguments.at_shutdown {
+            attempts += usize::from(!drops);
+            if drops {
                 tell_of_shutdown(name, &cause_of(failure));
                 dropped.push(name.to_owned());
             }
-            arguments.at_shutdown
+            drops
                 || [FailureCode::NoSuchProcess, FailureCode::Busy].contains(&failure.code)
                     && attempts < save::ATTEMPTS
         };
@@ -318,6 +321,7 @@ fn plan_and_reboot(
             None => match &arguments.twin.via {
                 Some(spare) => {
                     let next = match arguments.twin.no_reboot {
+                        _ if arguments.twin.is_drain => "`pmigctl undrain --recall` brings it back.",
                         true => "It comes back at the next boot, or with `pmigctl reboot --recall`.",
                         false => "This host reboots, and then takes it back.",
                     };

@@ -28,6 +28,7 @@ pub mod store;
 
 pub mod apparmor;
 pub mod segment;
+pub mod upgrades;
 
 pub mod machine;
 pub mod switch;

@@ -2,6 +2,7 @@
 //! Merges the twin's changes into a tree of the server. Three states count: the departure, the twin and home.
 //!
 //! What only one side has changed is kept, and a log gets the lines of both. Any other path that both have changed is a conflict.
+//! A conflict in the directory of a system account is decided for all of that, since a database must not get files of both hosts.
 //! The twin's files wait in a staging directory of the same file system, and nothing else changes until [`Merge::apply`].
 
 use crate::file_systems::Tree;
@@ -31,6 +32,7 @@ use std::fs::File;
 use std::io;
 use std::io::Seek;
 use std::io::SeekFrom;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
@@ -39,6 +41,8 @@ use std::path::PathBuf;
 
 /// A smaller file is sent faster than it is copied and compared.
 const MIN_SEEDED_BYTES: u64 = 1 << 20;
+/// Those of daemons (Debian Policy 9.2.2).
+const SYSTEM_UIDS: Range<u32> = 1..1000;
 /// Ends the name under which the server's version of a conflicting path is kept.
 const SET_ASIDE: &str = ".pmig-home";
 
@@ -58,7 +62,7 @@ pub struct Step {
     path: Vec<u8>,
     /// What the server may lose there. Anything else is set aside.
     replaced: Option<Attributes>,
-    /// `None` deletes the path.
+    /// Whether it is a directory whose entries have their own steps. `None` deletes the path.
     is_directory: Option<bool>,
     /// For a log: the size of the twin's file, and the offset from which the server's lines follow that.
     appends: Option<(u64, u64)>,
@@ -71,6 +75,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The paths on the server that both sides have changed.
     pub conflicts: Vec<PathBuf>,
+    /// What a choice for those would decide as a whole, relative to the tree.
+    pub units: BTreeSet<Vec<u8>>,
 }
 
 /// One tree of the server.
@@ -88,6 +94,15 @@ fn is_log(path: &Path) -> bool {
         .any(|end| name.ends_with(end.as_bytes()));
     path.starts_with("/var/log") && !is_packed
         || name.starts_with(b".") && name.ends_with(b"_history")
+}
+
+fn is_as_departed(
+    home: Option<(Attributes, i64)>,
+    base: Option<Attributes>,
+    departed_ns: i64,
+) -> bool {
+    home.map(|(own, _)| own) == base
+        && home.is_none_or(|(own, ctime)| own.is_directory() || ctime < departed_ns)
 }
 
 /// Returns whether `path` belongs to a fence. Both hosts fence a socket whose service has started in the twin.
@@ -193,13 +208,26 @@ impl Merge {
     }
 
     /// Compares the sorted `changes` of the twin with the server, which has changed what has a ctime from `departed_ns` on.
+    /// The `winner` gets the `units` of an earlier plan whole. For the twin, `changes` must list all that is in them.
     pub fn plan(
         &self,
         changes: &[Change],
         departed_ns: i64,
-        winner: Option<Side>,
+        (winner, units): (Option<Side>, &BTreeSet<Vec<u8>>),
     ) -> io::Result<Plan> {
-        let (mut plan, mut skipped) = (Plan::default(), Vec::<&[u8]>::new());
+        let (mut plan, mut skipped) = (
+            Plan::default(),
+            Vec::from_iter(units.iter().map(Vec::as_slice)),
+        );
+        for unit in units.iter().filter(|_| winner == Some(Side::Twin)) {
+            let is_there = |change: &Change| change.path == *unit && change.now.is_some();
+            plan.steps.push(Step {
+                path: unit.clone(),
+                replaced: None,
+                is_directory: changes.iter().any(is_there).then_some(false),
+                appends: None,
+            });
+        }
         let mut directories = BTreeSet::<&Path>::new();
         for change @ Change { path, base, now } in changes {
             if skipped.iter().any(|above| is_below(path, above)) {
@@ -217,8 +245,7 @@ impl Merge {
                 || path_of(path)
                     .parent()
                     .is_some_and(|parent| directories.contains(parent));
-            let is_unchanged = home.map(|(own, _)| own) == *base
-                && home.is_none_or(|(own, ctime)| own.is_directory() || ctime < departed_ns);
+            let is_unchanged = is_as_departed(home, *base, departed_ns);
             let is_free = match (home.map(|(own, _)| own), now) {
                 (None, None) => continue,
                 _ if !has_parent => false,
@@ -246,6 +273,13 @@ impl Merge {
                 }
                 _ => is_unchanged || is_fence(&self.point.join(path_of(path))),
             };
+            let around = if is_free {
+                Vec::new()
+            } else {
+                self.units_around(path)?
+            };
+            let winner = winner.filter(|_| around.is_empty());
+            plan.units.extend(around);
             match winner.filter(|_| !is_free) {
                 None if is_free => {}
                 Some(Side::Twin) => step.replaced = None,
@@ -259,7 +293,46 @@ impl Merge {
             directories.extend((step.is_directory == Some(true)).then(|| path_of(path)));
             plan.steps.push(step);
         }
+        plan.steps.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(plan)
+    }
+
+    /// Returns the outermost directory of a system account around `path`. The root of the tree cannot be renamed, so its entries
+    /// stand for it.
+    fn units_around(&self, path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        if SYSTEM_UIDS.contains(&rustix::fs::fstat(&self.tree)?.st_uid) {
+            let mut names = Vec::from([path
+                .split(|byte| *byte == b'/')
+                .next()
+                .unwrap_or(path)
+                .to_vec()]);
+            for entry in fs::read_dir(procfs::path::own_fd(self.tree.as_raw_fd()))? {
+                names.push(entry?.file_name().into_encoded_bytes());
+            }
+            names.retain(|name| {
+                ![STAGING, "lost+found"]
+                    .map(str::as_bytes)
+                    .contains(&&name[..])
+            });
+            return Ok(names);
+        }
+        for (end, _) in path.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
+            let above = Attributes::at(Place::find(&self.tree, &path[..end])?.as_ref())?;
+            if above.is_some_and(|(own, _)| own.is_directory() && SYSTEM_UIDS.contains(&own.uid)) {
+                return Ok(vec![path[..end].to_vec()]);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Returns whether the server has changed the `path` that was `base` at the departure.
+    pub fn has_changed(
+        &self,
+        Change { path, base, .. }: &Change,
+        departed_ns: i64,
+    ) -> io::Result<bool> {
+        let home = Attributes::at(Place::find(&self.tree, path)?.as_ref())?;
+        Ok(!is_as_departed(home, *base, departed_ns))
     }
 
     /// Returns whether `changes` delete all that the server has below the directory of `change`.

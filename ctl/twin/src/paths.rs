@@ -49,12 +49,18 @@ impl Place {
         }))
     }
 
-    /// Moves what is there, unless that is a directory. A btrfs subvolume or a project quota prevents a rename.
+    /// Moves what is there. A btrfs subvolume or a project quota prevents a rename.
     pub(crate) fn move_to(&self, to: &Self) -> io::Result<()> {
         match fs::rename(&self.path, &to.path) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
             renamed => return renamed,
         }
+        self.copy_to(to)?;
+        rustix::fs::syncfs(fs::File::open(to.path.with_file_name("."))?)?;
+        remove_all(&self.path)
+    }
+
+    fn copy_to(&self, to: &Self) -> io::Result<()> {
         let for_child = |place: &Self| {
             let parent = procfs::path::fd(std::process::id(), place.parent.as_raw_fd());
             Path::new(&parent).join(place.path.file_name().unwrap_or_default())
@@ -67,9 +73,14 @@ impl Place {
             "--",
         ]);
         cp.args([for_child(self), for_child(to)]);
-        command::run_within(&mut cp, "cp", COPY_LIMIT)?;
-        rustix::fs::syncfs(fs::File::open(to.path.with_file_name("."))?)?;
-        fs::remove_file(&self.path)
+        command::run_within(&mut cp, "cp", COPY_LIMIT).map(drop)
+    }
+
+    /// Replaces the file by a copy, which waits at `spare` of the same file system.
+    pub(crate) fn renew(&self, spare: &Self) -> io::Result<()> {
+        self.copy_to(spare)?;
+        fs::File::open(&spare.path)?.sync_all()?;
+        fs::rename(&spare.path, &self.path)
     }
 
     /// Opens the regular file or directory there. A FIFO in its place does not block.

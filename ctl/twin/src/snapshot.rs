@@ -4,12 +4,16 @@
 //! The inode number and the ctime decide that, and no program can keep both while it changes a file.
 
 use crate::paths::Place;
+use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::xattr;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fs;
+use std::fs::File;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -20,7 +24,7 @@ use std::path::Path;
 pub struct Attributes {
     /// With the type.
     pub(crate) mode: u32,
-    uid: u32,
+    pub(crate) uid: u32,
     gid: u32,
     /// Zero for a directory, whose entries are compared instead.
     pub size: u64,
@@ -106,6 +110,25 @@ impl Attributes {
     }
 }
 
+impl Entry {
+    /// Reads what is at the relative `path`, which is no directory.
+    fn at(root: &File, path: &[u8]) -> io::Result<Option<Self>> {
+        let Some(place) = Place::find(root, path)? else {
+            return Ok(None);
+        };
+        let of = |inode: Metadata| {
+            Ok(Self {
+                attributes: Attributes::of(&inode, &place.path)?,
+                version: (inode.ino(), ctime_ns(&inode)),
+            })
+        };
+        fs::symlink_metadata(&place.path)
+            .unless_gone()?
+            .map(of)
+            .transpose()
+    }
+}
+
 /// Visits what is below `part` of the tree at `root`, but for the paths that `is_ignored`.
 fn walk(
     root: &Path,
@@ -165,11 +188,39 @@ impl Snapshot {
         self.0.into_iter().map(|(path, _)| path.into())
     }
 
-    /// Returns what has changed since in the tree at `root`, sorted by path. A tree that changes meanwhile gives an estimate.
+    /// Returns those of its files in the tree at `root` that are unchanged, and whose inode numbers are `wanted`.
+    pub(crate) fn unchanged(&self, root: &File, wanted: &HashSet<u64>) -> io::Result<Vec<Change>> {
+        let mut found = Vec::new();
+        let is_wanted =
+            |entry: &Entry| entry.attributes.is_file() && wanted.contains(&entry.version.0);
+        for (path, entry) in self.0.iter().filter(|(_, entry)| is_wanted(entry)) {
+            found.extend((Entry::at(root, path)? == Some(*entry)).then(|| Change {
+                path: path.to_vec(),
+                base: Some(entry.attributes),
+                now: Some(entry.attributes),
+            }));
+        }
+        Ok(found)
+    }
+
+    /// Takes the file that is at `path` now for the one that it has listed.
+    pub(crate) fn adopt(&mut self, root: &File, path: &[u8]) -> io::Result<()> {
+        if let Ok(index) = self.0.binary_search_by(|(own, _)| (**own).cmp(path))
+            && let Some(now) =
+                Entry::at(root, path)?.filter(|now| now.attributes == self.0[index].1.attributes)
+        {
+            self.0[index].1 = now;
+        }
+        Ok(())
+    }
+
+    /// Returns what has changed since in the tree at `root`, and all that is in `units`, sorted by path. A tree that changes meanwhile
+    /// gives an estimate.
     pub fn changes(
         &self,
         root: &Path,
         is_ignored: &dyn Fn(&[u8]) -> bool,
+        units: &BTreeSet<Vec<u8>>,
     ) -> io::Result<Vec<Change>> {
         let (mut changes, mut is_seen) = (Vec::new(), vec![false; self.0.len()]);
         let change = |path: &[u8], [base, now]: [Option<Entry>; 2]| Change {
@@ -183,7 +234,8 @@ impl Snapshot {
                 is_seen[index] = true;
                 self.0[index].1
             });
-            changes.extend((base != Some(now)).then(|| change(path, [base, Some(now)])));
+            let is_listed = base != Some(now) || units.iter().any(|unit| is_below(path, unit));
+            changes.extend(is_listed.then(|| change(path, [base, Some(now)])));
         })?;
         let deleted = self.0.iter().zip(is_seen).filter(|(_, is_seen)| !is_seen);
         changes.extend(deleted.map(|((path, base), _)| change(path, [Some(*base), None])));

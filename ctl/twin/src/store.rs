@@ -21,6 +21,7 @@ use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -268,7 +269,11 @@ impl Twin {
             .writable()
             .map(|tree| self.snapshot(tree, b""))
             .collect();
-        let bytes = postcard::to_vec(&all?).map_err(io::Error::other)?;
+        self.write_base(&all?)
+    }
+
+    pub(crate) fn write_base(&self, base: &[Snapshot]) -> io::Result<()> {
+        let bytes = postcard::to_vec(base).map_err(io::Error::other)?;
         atomic_file::replace(&self.state.join("base-1"), &bytes, 0o600, Durability::Full).map(drop)
     }
 
@@ -277,11 +282,18 @@ impl Twin {
         postcard::from_bytes(&fs::read(self.state.join("base-1"))?).map_err(io::Error::other)
     }
 
-    /// Returns the changes of each writable tree since `base`.
-    pub fn changes(&self, all: &FileSystems, base: &[Snapshot]) -> io::Result<Vec<Vec<Change>>> {
-        let of_tree =
-            |(tree, base): (&Tree, &Snapshot)| base.changes(&self.root_of(tree), &is_ignored(tree));
-        all.writable().zip(base).map(of_tree).collect()
+    /// Returns the changes of each writable tree since `base`, and all that is in its `units`.
+    pub fn changes(
+        &self,
+        all: &FileSystems,
+        base: &[Snapshot],
+        units: &[BTreeSet<Vec<u8>>],
+    ) -> io::Result<Vec<Vec<Change>>> {
+        let of_tree = |(index, (tree, base)): (usize, (&Tree, &Snapshot))| {
+            let units = units.get(index).cloned().unwrap_or_default();
+            base.changes(&self.root_of(tree), &is_ignored(tree), &units)
+        };
+        all.writable().zip(base).enumerate().map(of_tree).collect()
     }
 
     /// Deletes it. It must not run.

@@ -189,7 +189,15 @@ impl Trip {
 
     /// Takes the way back. The twin does `meanwhile` between two rounds. Returns the conflicts, which leave home as it was.
     fn come_back(&self, meanwhile: &[Act], winner: Option<Side>) -> io::Result<Vec<PathBuf>> {
-        let changes = || self.base.changes(self.twin.path(), &|_| false);
+        let changes = |units: &_| self.base.changes(self.twin.path(), &|_| false, units);
+        let mut units = BTreeSet::new();
+        if winner.is_some() {
+            units = self
+                .merge
+                .plan(&changes(&units)?, self.departed_ns, (None, &units))?
+                .units;
+        }
+        let changes = || changes(&units);
         self.merge.seed(&changes()?)?;
         let source = Source::new(File::open(&self.twin)?.into(), self.twin.path()).only_wanted();
         let mut acts = [&[][..], meanwhile].into_iter();
@@ -202,7 +210,9 @@ impl Trip {
         })?;
         let changes = changes()?;
         self.merge.verify(&changes)?;
-        let plan = self.merge.plan(&changes, self.departed_ns, winner)?;
+        let plan = self
+            .merge
+            .plan(&changes, self.departed_ns, (winner, &units))?;
         if plan.conflicts.is_empty() {
             self.merge.apply(&plan.steps)?;
             let merged = list(self.home.path())?;
@@ -296,6 +306,51 @@ fn a_log_gets_the_lines_of_both_hosts_even_if_one_has_rotated_it() -> io::Result
             "old line\n"
         ]
     );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_conflict_is_decided_for_the_whole_directory_of_a_daemon() -> io::Result<()> {
+    let write = |root: &Path, names: &str, text| {
+        for name in names.split(' ') {
+            fs::write(root.join(name), text).expect("a file");
+        }
+    };
+    let contents = |root: &Path| {
+        let files = ["both", "home", "new", "twin"]
+            .map(|name| fs::read_to_string(root.join(name)).unwrap_or_default());
+        files.join(",")
+    };
+    for (winner, top) in [
+        (Side::Twin, "db"),
+        (Side::Home, "db"),
+        (Side::Twin, ""),
+        (Side::Home, ""),
+    ] {
+        let trip = Trip::new("", |home| {
+            fs::create_dir_all(home.join(top)).expect("a directory");
+            write(&home.join(top), "both home twin", "old");
+            std::os::unix::fs::chown(home.join(top), Some(104), None).expect("an owner");
+        })?;
+        let (home, twin) = (trip.home.path().join(top), trip.twin.path().join(top));
+        write(&home, "both home new", "home");
+        write(&twin, "both twin", "twin");
+        assert_eq!(trip.come_back(&[], None)?, [Path::new(top).join("both")]);
+        assert_eq!(trip.come_back(&[], Some(winner))?, NONE);
+        let expected = if winner == Side::Twin {
+            "twin,old,,twin"
+        } else {
+            "home,home,home,old"
+        };
+        assert_eq!(contents(&home), expected, "{winner:?} {top}");
+        if (winner, top) == (Side::Twin, "db") {
+            assert_eq!(
+                contents(&home.with_extension("pmig-home")),
+                "home,home,home,old"
+            );
+        }
+    }
     Ok(())
 }
 

@@ -43,6 +43,20 @@ pub(super) fn cases() -> Vec<Case> {
             "refusals",
         ),
         case(
+            "twin_serves_through_a_drain: with an upgrade meanwhile, and at a shutdown",
+            "maintenance",
+        ),
+        case(
+            "twin_survives_resets: of the server in each phase",
+            "resets 1",
+        )
+        .timeout(4800),
+        case(
+            "twin_survives_resets: of the spare in each phase",
+            "resets 2",
+        )
+        .timeout(4800),
+        case(
             "twin_has_one_owner: through resets of either host, and a lost spare",
             "failures",
         ),

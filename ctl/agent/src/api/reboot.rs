@@ -43,6 +43,8 @@ pub struct Via {
     pub left: Vec<PathBuf>,
     /// Whether the spare keeps the twin's files afterwards.
     pub keeps_twin: bool,
+    /// Whether the work stays there until a recall, and not only until the next boot.
+    pub is_drain: bool,
 }
 
 /// Ends a stay in a twin.

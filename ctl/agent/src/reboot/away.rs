@@ -72,6 +72,8 @@ pub struct Away {
     pub(super) listeners: Vec<Port>,
     pub(super) accepted: Vec<String>,
     pub(super) keeps_twin: bool,
+    #[serde(default)]
+    pub(super) is_drain: bool,
     /// Whether the twin has said that it runs the work.
     pub(super) has_arrived: bool,
     /// Whether it has gone down since, so that the processes of the departure have ended.
@@ -88,6 +90,12 @@ impl Away {
     /// Returns the record, if the twin has the work or may have it.
     pub fn current() -> io::Result<Option<Self>> {
         Ok(Self::read()?.filter(|away| away.stage != Stage::Home))
+    }
+
+    /// Returns whether [`RETURN_UNIT`] is to end a trip. That of a drain lasts until the recall, once the work has arrived.
+    pub fn is_due() -> io::Result<bool> {
+        let lasts = |away: &Self| away.is_drain && away.has_arrived && away.stage == Stage::Away;
+        Ok(Self::read()?.is_some_and(|away| !lasts(&away)))
     }
 
     /// Returns how long ago the work has left, in whole seconds.

@@ -31,6 +31,7 @@ use pmig_twin::store::Server;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io;
 use std::io::Read;
 use std::net::SocketAddr;
@@ -55,9 +56,11 @@ pub(super) enum Call {
     Settle(MigrationId),
     /// What the twin has changed so far (a list).
     Changes(MigrationId),
-    /// Takes the work back to a host with these facts, and these accepted risks (whether the twin has gone down; the rounds; the
-    /// final list; and to one more message, nothing once the server is the owner).
-    Fetch(MigrationId, Vec<u8>, Vec<String>),
+    /// Keeps what the server has [upgraded](pmig_twin::upgrades) (a list of the files in use; to a list of those, nothing).
+    Detach(MigrationId),
+    /// Takes the work back to a host with these facts and accepted risks, and with all of these paths of each tree (whether the twin
+    /// has gone down; the rounds; the final list; and to one more message, nothing once the server is the owner).
+    Fetch(MigrationId, Vec<u8>, Vec<String>, Vec<BTreeSet<Vec<u8>>>),
     /// Connects a [local client](super::local_clients) in the twin (its data).
     Connect(MigrationId, LocalClient),
     /// Deletes a twin that does not own the work (nothing).

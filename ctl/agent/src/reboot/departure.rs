@@ -47,6 +47,7 @@ use pmig_resources::data::open_files;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::command;
 use pmig_sys::deadline::Deadline;
@@ -77,8 +78,12 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let _turn = recall::turn()?;
     save::require_none()?;
-    // It may still wait for its next attempt at an earlier trip.
-    Manager::System.stop(RETURN_UNIT).map_err(failed)?;
+    // Then no unit starts, and each stop waits for the drain.
+    let is_shutdown = ending == Ending::Shutdown;
+    if !is_shutdown {
+        // It may still wait for its next attempt at an earlier trip.
+        Manager::System.stop(RETURN_UNIT).map_err(failed)?;
+    }
     let mut own = Description::of_host(via).map_err(failed)?;
     // Without AppArmor on the spare, the check has passed only if that is accepted.
     let policy = match check(agent, request, via, &mut own)?.has_apparmor {
@@ -108,6 +113,7 @@ pub(super) fn run(
         listeners: Vec::new(),
         accepted: request.accepted.clone(),
         keeps_twin: via.keeps_twin,
+        is_drain: via.is_drain,
         has_arrived: false,
         has_restarted: false,
     };
@@ -127,6 +133,11 @@ pub(super) fn run(
                 .and_then(|()| save::end(ending))
                 .map_err(failed)
         }
+        Err(failure) if is_shutdown && save::is_committed().map_err(failed)? => Err(Failure {
+            message: format!("{failure}; the work is saved, and goes on after the boot"),
+            ..failure
+        }),
+        Err(failure) if is_shutdown => away.forget().map_err(failed).and(Err(failure)),
         Err(failure) if away.stage != Stage::Home => {
             fence::queue_start(RETURN_UNIT).map_err(failed)?;
             let text = format!(
@@ -216,7 +227,7 @@ fn copy(
             .map(|()| before)
         },
     )?;
-    stand_back(away, &before).map_err(failed)?;
+    stand_back(away, &before, request.ending == Some(Ending::Shutdown)).map_err(failed)?;
     away.departed_ns = realtime_ns();
     let round = sender.final_round().map_err(replication_failure)?;
     tracing::info!(?round, "the twin's files");
@@ -227,7 +238,7 @@ fn copy(
 }
 
 /// Stops what is left of the saved work on this host, and leaves its ports to the twin. The services `before` ran when the save began.
-fn stand_back(away: &mut Away, before: &[String]) -> io::Result<()> {
+fn stand_back(away: &mut Away, before: &[String], is_shutdown: bool) -> io::Result<()> {
     let missing = || io::Error::other("this host has no work: reboot it without --via");
     let members = Record::read()?.ok_or_else(missing)?.members;
     let commit = Commit::load(&record::path(COMMITTED))?.ok_or_else(missing)?;
@@ -247,6 +258,7 @@ fn stand_back(away: &mut Away, before: &[String]) -> io::Result<()> {
     }
     if !away.paused.is_empty() {
         let mut stop = Command::new("systemctl");
+        stop.args(is_shutdown.then_some("--job-mode=ignore-dependencies"));
         command::run_within(
             stop.args(["stop", "--"]).args(&away.paused),
             "systemctl stop",
@@ -289,7 +301,15 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         away.with_fences(|fence| fence.prepare().and_then(|()| fence.close(Fenced::Arriving)))?;
         away.yield_ports()?;
         away.advance(Stage::Away)?;
-        fence::queue_start(BOUNCE_UNIT)
+        // With its dependencies, a shutdown would refuse it.
+        let start = [
+            "systemctl",
+            "start",
+            "--no-block",
+            "--job-mode=ignore-dependencies",
+            BOUNCE_UNIT,
+        ];
+        command::run(&start).map(drop)
     };
     begin().map_err(failed)?;
     match calls::ask(
@@ -300,10 +320,12 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         Fate::InTwin(outcome) => {
             away.has_arrived = outcome.is_ok();
             away.advance(Stage::Away).map_err(failed)?;
-            away.paused
-                .iter()
-                .try_for_each(|unit| fence::enforce(unit))
-                .map_err(failed)?;
+            if !manager::is_shutting_down().map_err(failed)? {
+                let mut paused = away.paused.iter();
+                paused
+                    .try_for_each(|unit| fence::enforce(unit))
+                    .map_err(failed)?;
+            }
             outcome
         }
         Fate::Declined(cause) => {

@@ -20,6 +20,7 @@ use crate::reboot::record::DIRECTORY;
 use pmig_core::obstacle::surroundings::TWIN_CONFLICT;
 use pmig_host::addresses::interface_index;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::address::DEFAULT_PORT;
@@ -34,11 +35,13 @@ use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
+use pmig_twin::file_systems::FileSystems;
 use pmig_twin::merge::Merge;
 use pmig_twin::merge::Side;
 use pmig_twin::merge::Step;
 use pmig_twin::segment;
 use pmig_twin::snapshot::Change;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Mutex;
@@ -224,12 +227,12 @@ fn plan(
     away: &Away,
     trees: &[Merge],
     changes: &[Vec<Change>],
-    winner: Option<Side>,
+    (winner, units): (Option<Side>, &[BTreeSet<Vec<u8>>]),
 ) -> Result<Vec<Vec<Step>>, Failure> {
     let (mut steps, mut conflicts) = (Vec::new(), Vec::new());
-    for (tree, changes) in trees.iter().zip(changes) {
+    for ((tree, changes), units) in trees.iter().zip(changes).zip(units) {
         let plan = tree
-            .plan(changes, away.departed_ns, winner)
+            .plan(changes, away.departed_ns, (winner, units))
             .map_err(failed)?;
         steps.push(plan.steps);
         conflicts.extend(plan.conflicts);
@@ -250,6 +253,49 @@ fn plan(
     }
 }
 
+/// Fails if a mount would be set aside with one of the `units` of each tree.
+fn require_no_mount_in(all: &FileSystems, units: &[BTreeSet<Vec<u8>>]) -> Result<(), Failure> {
+    let points = all
+        .mounts
+        .iter()
+        .map(|mount| &mount.point)
+        .chain(&all.hidden);
+    for (tree, units) in all.writable().zip(units) {
+        for unit in units.iter().map(|unit| tree.point.join(path_of(unit))) {
+            if let Some(point) = points.clone().find(|point| point.starts_with(&unit)) {
+                let text = format!(
+                    "{} cannot be replaced by the twin's, since {} is mounted in it: copy the twin's data by hand, and use --prefer home",
+                    unit.display(),
+                    point.display()
+                );
+                return Err(Failure::new(FailureCode::NotMovable, text));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Has the twin's checkpoints contain the files in use that this host has replaced.
+fn detach_upgraded(agent: &Agent, away: &Away, trees: &[Merge]) -> Result<(), Failure> {
+    let mut connection = calls::open(agent, &address_of(away)?, &Call::Detach(away.trip))?;
+    let mut upgraded = vec![Vec::new(); trees.len()];
+    for (index, files) in calls::receive_changes(connection.as_mut(), trees.len())?
+        .into_iter()
+        .enumerate()
+    {
+        for file in files {
+            if trees[index]
+                .has_changed(&file, away.departed_ns)
+                .map_err(failed)?
+            {
+                upgraded[index].push(file);
+            }
+        }
+    }
+    calls::send_changes(connection.as_mut(), &upgraded)?;
+    calls::receive(connection.as_mut())
+}
+
 /// Has the twin save the work, and stages all its changes. Once this succeeds, the spare has given the work up.
 fn fetch(
     agent: &Agent,
@@ -264,7 +310,18 @@ fn fetch(
         calls::open(agent, &address, &Call::Changes(away.trip))?.as_mut(),
         trees.len(),
     )?;
-    plan(away, &trees, &so_far, winner)?;
+    let mut units = vec![BTreeSet::new(); trees.len()];
+    if winner.is_some() {
+        for ((tree, changes), units) in trees.iter().zip(&so_far).zip(&mut units) {
+            let undecided = tree.plan(changes, away.departed_ns, (None, units));
+            *units = undecided.map_err(failed)?.units;
+        }
+    }
+    plan(away, &trees, &so_far, (winner, &units))?;
+    if winner == Some(Side::Twin) {
+        require_no_mount_in(&away.server.file_systems, &units)?;
+    }
+    detach_upgraded(agent, away, &trees)?;
     let stage = |(tree, changes): (&Merge, &Vec<Change>)| {
         tree.seed(changes).and_then(|()| tree.open_staged())
     };
@@ -276,7 +333,13 @@ fn fetch(
         .map_err(failed)?;
     // Their connections cannot be kept.
     local_clients::close().map_err(failed)?;
-    let call = Call::Fetch(away.trip, agent.machine.facts()?, away.accepted.clone());
+    let wanted = units.iter().filter(|_| winner == Some(Side::Twin)).cloned();
+    let call = Call::Fetch(
+        away.trip,
+        agent.machine.facts()?,
+        away.accepted.clone(),
+        wanted.collect(),
+    );
     let mut connection = calls::open(agent, &address, &call)?;
     let _guard = cancel.guard(connection.as_ref()).map_err(failed)?;
     away.has_restarted |= calls::receive::<bool>(connection.as_mut())?;
@@ -289,7 +352,7 @@ fn fetch(
         .zip(&changes)
         .try_for_each(|(tree, changes)| tree.verify(changes))
         .map_err(failed)?;
-    let steps = plan(away, &trees, &changes, winner)?;
+    let steps = plan(away, &trees, &changes, (winner, &units))?;
     away.advance(Stage::Staged(steps.clone())).map_err(failed)?;
     calls::send(connection.as_mut(), ())?;
     calls::receive::<()>(connection.as_mut()).map(|()| steps)

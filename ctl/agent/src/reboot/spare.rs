@@ -52,6 +52,7 @@ use pmig_twin::store::Server;
 use pmig_twin::store::Stage;
 use pmig_twin::store::Twin;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -139,12 +140,20 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
         }
         Call::Changes(trip) => {
             let all = record_of(twin, trip, &[Stage::Owner])?.server.file_systems;
-            let changes = twin.base().and_then(|base| twin.changes(&all, &base));
+            let changes = twin.base().and_then(|base| twin.changes(&all, &base, &[]));
             calls::send_changes(connection, &changes.map_err(failed)?)
         }
-        Call::Fetch(trip, facts, accepted) => {
+        Call::Detach(trip) => {
+            let all = record_of(twin, trip, &[Stage::Owner])?.server.file_systems;
+            let in_use = twin.files_in_use(&all).map_err(failed)?;
+            calls::send_changes(connection, &in_use)?;
+            let upgraded = calls::receive_changes(connection, in_use.len())?;
+            calls::send(connection, twin.detach(&all, &upgraded).map_err(failed)?)
+        }
+        Call::Fetch(trip, facts, accepted, units) => {
             let record = record_of(twin, trip, &[Stage::Owner])?;
-            let Err(failure) = give_back(twin, record, (facts, accepted), connection) else {
+            let Err(failure) = give_back(twin, record, (facts, accepted), &units, connection)
+            else {
                 return Ok(());
             };
             connection.shutdown();
@@ -318,6 +327,7 @@ fn give_back(
     twin: &Twin,
     mut record: Record,
     (facts, accepted): (Vec<u8>, Vec<String>),
+    units: &[BTreeSet<Vec<u8>>],
     connection: &mut dyn Connection,
 ) -> Result<(), Failure> {
     let all = &record.server.file_systems;
@@ -345,7 +355,10 @@ fn give_back(
     );
     let mut sender =
         Sender::start(stream, sources, control.clone()).map_err(replication_failure)?;
-    want(&mut sender, &twin.changes(all, &base).map_err(failed)?);
+    want(
+        &mut sender,
+        &twin.changes(all, &base, units).map_err(failed)?,
+    );
     let checkpoints = |sender: &mut Sender<'_>, _| {
         for (index, tree) in trees.iter().enumerate() {
             if let Ok(part) = Path::new(DIRECTORY).strip_prefix(&tree.point) {
@@ -372,7 +385,7 @@ fn give_back(
     )?;
     let changes = twin
         .stop(&record)
-        .and_then(|()| twin.changes(all, &base))
+        .and_then(|()| twin.changes(all, &base, units))
         .map_err(failed)?;
     want(&mut sender, &changes);
     let round = sender.last_round(&[]).map_err(replication_failure)?;

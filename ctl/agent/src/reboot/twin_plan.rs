@@ -31,6 +31,7 @@ use pmig_twin::file_systems::Tree;
 use pmig_twin::room::Usage;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -66,6 +67,13 @@ pub(super) fn check(
     via: &Via,
     own: &mut Description,
 ) -> Result<Checked, Failure> {
+    // A boot without the module needs it.
+    if !Path::new("/usr/sbin/nft").try_exists().map_err(failed)? {
+        return Err(Failure::new(
+            FailureCode::NotMovable,
+            "this host lacks nft: run `apt install nftables`",
+        ));
+    }
     let mut uids = BTreeSet::new();
     for pid in processes(request)? {
         uids.extend(
@@ -91,8 +99,9 @@ pub(super) fn check(
     if own.server.links.is_empty() {
         let text = format!(
             "{} cannot take over this host's addresses: choose a spare in the same IPv4 subnet, on a network that allows it a second \
-             Ethernet address",
-            via.spare
+             Ethernet address, or {}",
+            via.spare,
+            if via.is_drain { "add --no-twin" } else { "reboot without --via" }
         );
         return Err(Failure::new(FailureCode::NotMovable, text));
     }

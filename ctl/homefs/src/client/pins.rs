@@ -34,7 +34,9 @@ impl Client {
         let mut directories = vec![root];
         // It is mounted on this host's /dev, and comes first so that the home node's is its parent.
         let shm = (Path::new(view::SHM), (Pin::Ancestor, true));
-        let own = points.iter().map(|point| (&*point.path, (Pin::MountPoint, point.is_directory)));
+        let own = points
+            .iter()
+            .map(|point| (&*point.path, (Pin::MountPoint, point.is_directory)));
         for (path, last) in [shm].into_iter().chain(own) {
             let mut names = path.iter().skip(1).peekable();
             let mut parent = root;

@@ -76,7 +76,8 @@ fn volatile() -> [&'static Path; 2] {
 
 /// Returns the entry of one of those that leads to a file.
 fn top_of(trail: &Trail) -> Option<PathBuf> {
-    let top = |parent: &Path| Some(parent.join(trail.path().strip_prefix(parent).ok()?.iter().next()?));
+    let top =
+        |parent: &Path| Some(parent.join(trail.path().strip_prefix(parent).ok()?.iter().next()?));
     volatile().into_iter().find_map(top)
 }
 

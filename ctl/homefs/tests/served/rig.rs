@@ -135,7 +135,9 @@ fn mount_view(
         ..ViewSetup::default()
     };
     let root = File::open("/").expect("opened");
-    let namespace = client.mount_view(setup, view, root.into(), true).expect("a view");
+    let namespace = client
+        .mount_view(setup, view, root.into(), true)
+        .expect("a view");
     let mailbox = client.mailbox.try_clone().expect("a copy");
     let (sender, commands) = mpsc::channel::<(Command, mpsc::Sender<Child>)>();
     std::thread::spawn(move || {

@@ -229,7 +229,8 @@ impl HomefsRecords {
             None => view.may_share(path),
         };
         let is_shm = view.serves_shm && is_below(path, view::SHM.as_bytes());
-        let is_at_home = (path == b"/" || is_plain(path)) && (is_shm || !is_system(path) && !is_own);
+        let is_at_home =
+            (path == b"/" || is_plain(path)) && (is_shm || !is_system(path) && !is_own);
         is_at_home || self.filled_in.iter().any(|one| one == path)
     }
 
@@ -336,8 +337,14 @@ mod tests {
         let image = with_shm.image.as_mut().expect("an image");
         image.view.as_mut().expect("a view").serves_shm = true;
         assert_eq!(image.to_bytes(), [&bytes[..], &[1]].concat());
-        assert_eq!(HomefsImage::from_bytes(&image.to_bytes()).as_ref(), Some(&*image));
-        assert_eq!([&records, &with_shm].map(|own| own.serves(b"/dev/shm/a")), [false, true]);
+        assert_eq!(
+            HomefsImage::from_bytes(&image.to_bytes()).as_ref(),
+            Some(&*image)
+        );
+        assert_eq!(
+            [&records, &with_shm].map(|own| own.serves(b"/dev/shm/a")),
+            [false, true]
+        );
         assert!(!with_shm.serves(b"/dev/null"));
         let mut with_disk = records.clone();
         let view = with_disk.image.as_mut().and_then(|own| own.view.as_mut());

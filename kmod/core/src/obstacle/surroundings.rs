@@ -27,7 +27,7 @@ obstacles! {
         "create it there with that command";
     TWIN_LACKS, Risk, Source, "T20", "twin-lacks",
         "the twin would lack {object}",
-        "reboot in place, without a spare";
+        "reboot in place, or drain the services into the spare's own system";
     TWIN_ACCOUNT, Risk, Destination, "T17", "twin-account",
         "a user of the spare has a UID of the work, and could signal and read its processes: {object}",
         "give that user another UID with pmig-renumber, or choose another spare";
