@@ -13,7 +13,7 @@ pub(crate) fn cases() -> Vec<Case> {
         ("run_keeps_terminal_and_status: a program runs elsewhere with the caller's terminal, files and exit status, or stays", "cluster_run.py basics"),
         ("run_says_why_it_stays: a program that the cheaper hosts fail to take runs here, with a line that names them", "cluster_run.py stays"),
         ("run_builds_with_make: make -j8 with `pmigctl run` over three hosts builds the same binary", "cluster_run.py make"),
-        ("balancer_evens_the_load: selected jobs spread until the load is even, and those of Slurm or with files in /dev/shm stay", "cluster_balance.py load"),
+        ("balancer_evens_the_load: selected jobs spread until the load is even, and those of Slurm or with a risk stay", "cluster_balance.py load"),
         ("balancer_follows_its_causes: a host sheds a job before it runs out of memory, evicts guests for its owner, and ties draw a job home", "cluster_balance.py causes"),
     ];
     let mut all: Vec<_> = all
