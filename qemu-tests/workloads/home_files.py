@@ -286,6 +286,9 @@ def away():
     script = "while read line <both; do test -e /dev/home-away && echo $line >>/dev/home-away; sleep 0.2; done"
     moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
     moved.move(1, "files")
+    # The first `sleep` there asks the home node for files of /etc.
+    run(1, ": >/dev/home-away")
+    until(1, "[ $(grep -c 0 /dev/home-away) -ge 2 ]")
 
     def stop_home():
         ask("kill", 0)

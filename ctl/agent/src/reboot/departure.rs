@@ -127,11 +127,9 @@ pub(super) fn run(
     drop(connection);
     match copied.and_then(|()| hand_over(agent, &mut away)) {
         Ok(outcome) => {
+            outcome.write().map_err(failed)?;
             recall::serve_local_clients(agent);
-            outcome
-                .write()
-                .and_then(|()| save::end(ending))
-                .map_err(failed)
+            save::end(ending).map_err(failed)
         }
         Err(failure) if is_shutdown && save::is_committed().map_err(failed)? => Err(Failure {
             message: format!("{failure}; the work is saved, and goes on after the boot"),

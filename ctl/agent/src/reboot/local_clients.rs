@@ -177,9 +177,7 @@ pub(super) fn deliver(
         };
         socket.set_nonblocking(false).map(|()| socket)
     };
-    // What remains to be said of a client that has left is the business of its server.
-    let _ = carry(connection, &connect().map_err(failed)?);
-    Ok(())
+    carry(connection, &connect().map_err(failed)?)
 }
 
 /// Where the clients go.
@@ -257,14 +255,20 @@ impl Spare {
     }
 }
 
-/// On the server: listens at `ports` for the twin of `trip`, whose spare has this `address`.
-pub(super) fn open(agent: &Agent, address: PeerAddress, trip: MigrationId, ports: &[Port]) {
+/// On the server: listens at `ports` for the twin of `trip`, whose spare has this `address`. Returns a sentence for each at which it
+/// cannot.
+pub(super) fn open(
+    agent: &Agent,
+    address: PeerAddress,
+    trip: MigrationId,
+    ports: &[Port],
+) -> Vec<String> {
     let spare = Spare {
         transport: agent.transport.clone(),
         address,
         trip,
     };
-    let mut all = lock(&LISTENERS);
+    let (mut all, mut faults) = (lock(&LISTENERS), Vec::new());
     let missing = ports
         .iter()
         .filter(|port| all.iter().all(|(own, ..)| own != *port));
@@ -283,9 +287,12 @@ pub(super) fn open(agent: &Agent, address: PeerAddress, trip: MigrationId, ports
         };
         match listen() {
             Ok(listener) => all.push(listener),
-            Err(error) => tracing::error!(%port, %error, "local clients do not reach the twin"),
+            Err(error) => faults.push(format!(
+                "This host's programs do not reach the work at {port}: {error}"
+            )),
         }
     }
+    faults
 }
 
 /// Frees the ports for the work, and cuts the clients off.

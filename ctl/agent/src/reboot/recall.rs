@@ -85,7 +85,12 @@ pub(crate) fn serve_local_clients(agent: &Agent) {
     let serve = || {
         let away = Away::read().map_err(failed)?;
         if let Some(away) = away.filter(|away| away.stage == Stage::Away) {
-            local_clients::open(agent, address_of(&away)?, away.trip, &away.listeners);
+            for fault in local_clients::open(agent, address_of(&away)?, away.trip, &away.listeners)
+            {
+                let mut outcome = Outcome::read().map_err(failed)?.unwrap_or_default();
+                outcome.add_fault(fault);
+                outcome.write().map_err(failed)?;
+            }
         }
         Ok::<(), Failure>(())
     };

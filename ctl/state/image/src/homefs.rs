@@ -27,6 +27,11 @@ pub fn is_system(path: &[u8]) -> bool {
         .any(|one| is_below(path, one.as_bytes()))
 }
 
+/// Returns whether a path is in the one part of that which has the files of programs.
+pub fn is_shm(path: &[u8]) -> bool {
+    is_below(path, view::SHM.as_bytes())
+}
+
 /// The network file systems that a visitor may use directly. Any other is served by the home node, which is only slower.
 #[rustfmt::skip]
 pub const KINDS: [&str; 17] = [
@@ -206,6 +211,8 @@ pub struct HomefsRecords {
     pub filled_in: Vec<Vec<u8>>,
     /// There too: whether this is the home node, where the view ends.
     pub is_back: bool,
+    /// Whether that view had this host's [`view::SHM`].
+    pub had_shm: bool,
 }
 
 impl HomefsRecords {
@@ -228,10 +235,15 @@ impl HomefsRecords {
                 .any(|one| is_below(path, one.path.as_os_str().as_bytes())),
             None => view.may_share(path),
         };
-        let is_shm = view.serves_shm && is_below(path, view::SHM.as_bytes());
+        let is_shm = view.serves_shm && is_shm(path);
         let is_at_home =
             (path == b"/" || is_plain(path)) && (is_shm || !is_system(path) && !is_own);
         is_at_home || self.filled_in.iter().any(|one| one == path)
+    }
+
+    /// Returns whether a visitor that comes home has used this very file.
+    pub fn has_served(&self, path: &[u8]) -> bool {
+        self.is_back && (!is_system(path) || self.had_shm && is_shm(path))
     }
 
     /// Returns whether the home node serves `path` from a network file system. While the file server has it open, NFS would

@@ -18,7 +18,6 @@ use pmig_image::data;
 use pmig_image::file::OpenFile;
 use pmig_image::file_rules;
 use pmig_image::file_rules::Fingerprint;
-use pmig_image::homefs::is_system;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_image::tree::Uses;
@@ -185,10 +184,9 @@ fn path(
         Some(Difference::Build(text)) => {
             return report.add_at(&destination::BUILD_DIFFERS, &of.path, text);
         }
-        // A visitor that comes home has written to this very file.
         None if of.kind() == FileKind::Regular
             && of.file.mtime_seconds.get() != identity::ANY_MTIME
-            && (!tree.homefs.is_back || is_system(&of.path))
+            && !tree.homefs.has_served(&of.path)
             && uses.is_mapped_for_writing(of.id())
             && !data::is_replicated(tree, &of.path)
             && is_tmpfs(&path) =>

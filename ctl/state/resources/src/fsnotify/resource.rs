@@ -11,6 +11,7 @@ use pmig_core::obstacle::source;
 use pmig_image::fsnotify::deleted_file;
 use pmig_image::fsnotify::Mark;
 use pmig_image::fsnotify::Watch;
+use pmig_image::homefs::is_shm;
 use pmig_image::homefs::is_system;
 use pmig_image::limits::MAX_FILES;
 use pmig_image::limits::MAX_WATCHES;
@@ -81,7 +82,7 @@ fn watches_shared_files(tree: &Tree) -> bool {
     let watches = tree.watches.iter().map(|watch| &watch.path);
     let mut paths = watches.chain(tree.marks.iter().map(|mark| &mark.path));
     let is_own = |path: &[u8]| {
-        is_system(path)
+        is_system(path) && !is_shm(path)
             || tree.is_private(path)
             || tree.copied.contains(path)
             || deleted_file(path).is_some()

@@ -154,6 +154,7 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
     let (is_first, is_back) = (image.home.is_none(), is_home && !image.has_locked);
     if let Some(view) = &mut image.view {
         view.is_confined |= is_confined;
+        tree.homefs.had_shm = view.serves_shm;
         (tree.homefs.image, tree.homefs.is_back) = ((!is_back).then_some(image), is_back);
         return lay_out(tree).unwrap_or_else(|error| {
             let flaw = format!("/ ({error})");
