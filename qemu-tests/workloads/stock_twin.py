@@ -59,7 +59,7 @@ SOCKET = "/run/redis/redis.sock"
 PROFILES = "sort /sys/kernel/security/apparmor/profiles"
 # The guests copy slowly, and have many programs that these servers do not run.
 UNUSED = "/pmig /usr/include /usr/lib/{R,gcc,jvm,linux} /usr/libexec/gcc /usr/share/{R,X11,i18n,java,javascript,nodejs,tcltk} /var/lib/dpkg"
-SCRIPTS = "/usr/lib/{postgresql,python3*} /usr/lib/x86_64-linux-gnu/{gconv,perl*} /usr/share/{perl*,postgresql,zoneinfo} /var/cache /var/lib/mysql"
+SCRIPTS = "/usr/lib/{postgresql,python3*} /usr/lib/x86_64-linux-gnu/perl* /usr/share/{perl*,postgresql,zoneinfo} /var/cache /var/lib/mysql"
 LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f -size +150k ! -path '*/systemd*' ! -path '*/pmig/*'"
 # What the twin runs besides the work.
 USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
@@ -203,7 +203,8 @@ def reboots(parts: list[Part]) -> None:
         assert in_twin("unshare -Urpf --mount-proc test -d /boot && cat /sys/class/net/eth0/address").startswith("06:")
         in_twin("logger --tag twin a line")
         assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
-        run(SERVER, "touch /run/may-return && systemctl start pmig-return")
+        # Guests lack kmod-static-nodes, and Incus gives its containers /dev/net/tun.
+        run(SERVER, "modprobe tun && touch /run/may-return && systemctl start pmig-return")
         outcome = await_return()
         assert outcome["kept"] and not (outcome["lost"] or outcome["faults"] or outcome["set_aside"]), (outcome, journals())
         assert run(SERVER, "ss -Htn state time-wait src 127.0.0.1:6379") == ""

@@ -100,7 +100,9 @@ pub(super) fn listeners() -> io::Result<Vec<Port>> {
             && !path.starts_with("/run/user")
             && fs::symlink_metadata(&path).is_ok_and(|file| file.file_type().is_socket())
         {
-            all.extend(Port::of_file(&path, libc::SOCK_STREAM).unless_gone()?);
+            // A socket keeps the name of a file that another has now.
+            let port = Port::of_file(&path, libc::SOCK_STREAM).unless_gone()?;
+            all.extend(port.filter(|port| !all.contains(port)));
         }
     }
     Ok(all)

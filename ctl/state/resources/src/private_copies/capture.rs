@@ -60,6 +60,17 @@ fn candidates(tree: &Tree, is_wanted: impl Fn(&OpenFile) -> bool) -> Vec<u32> {
     regular().filter(fits).map(OpenFile::id).collect()
 }
 
+/// Names the programs that were mounted on themselves, as by `ExecPaths=`, when an upgrade replaced them. That has detached the
+/// mount (`detach_mounts()`, fs/namespace.c), and the kernel calls its root `/`.
+pub(super) fn name_detached(tree: &mut Tree) {
+    let is_detached = |of: &&mut OpenFile| {
+        of.path == b"/" && of.kind() == FileKind::Regular && of.is_deleted() && !of.is_writable()
+    };
+    for of in tree.files.iter_mut().filter(is_detached) {
+        of.path = format!("/usr/bin/replaced-{}", of.file.inode.get()).into();
+    }
+}
+
 /// Marks the files that an upgrade has replaced, and earlier private copies. They stop being ghost files.
 pub(super) fn mark_deleted(tree: &mut Tree) {
     // Elsewhere a ghost file can be created in its directory, and data must not stay in the cache.

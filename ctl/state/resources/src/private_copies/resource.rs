@@ -38,6 +38,7 @@ impl Resource for PrivateCopiesResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             CaptureFileList(|tree, _| {
+                capture::name_detached(tree);
                 capture::mark_deleted(tree);
                 Ok(())
             }),
