@@ -938,11 +938,14 @@ fn files_of_other_users_are_compared_even_before_they_are_used() {
         fs::set_permissions(host.place(path), closed.clone()).expect("a mode");
     }
     host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
-    assert_eq!(compared(&host.discover("own.service")), ["/srv/assets"]);
+    assert_eq!(
+        compared(&host.discover("own.service")),
+        ["/home/ann", "/srv/assets"]
+    );
     host.mounts[0].options.push("noatime".into());
     assert_eq!(
         compared(&host.discover("own.service")),
-        ["/srv/assets", "/srv/old.tar"]
+        ["/home/ann", "/srv/assets", "/srv/old.tar"]
     );
 }
 

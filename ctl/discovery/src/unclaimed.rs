@@ -315,11 +315,13 @@ impl<'a> Judge<'a> {
         let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
             || file.rights & libc::S_IROTH != 0 && self.may_have_read(file);
         // Code that no package has may compute any path, at any later time. So no timestamp can clear a file that it can
-        // open, unless that is another user's and a person or a package accounts for it.
+        // open, unless that is another user's and a package accounts for it, or is in a home that only root's rights open.
         let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
         let is_candidate = (is_used || !is_loose_archive)
             && (is_own
-                || is_reachable && in_home.is_empty() && !self.area.is_of_system(evidence.lists));
+                || is_reachable
+                    && (in_home.is_empty() || !self.reader.is_root())
+                    && !self.area.is_of_system(evidence.lists));
         if !is_candidate
             || file.is_empty()
             || in_home.iter().any(is_of_login)
