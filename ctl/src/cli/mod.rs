@@ -607,7 +607,7 @@ pub(crate) struct DrainArgs {
     )]
     pub(crate) leave_dir: Vec<PathBuf>,
     /// Keep the twin's files on the spare, so that the next drain sends only what has changed
-    #[arg(long, requires = "system", conflicts_with = "no_twin")]
+    #[arg(long, requires = "system")]
     pub(crate) keep_twin: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
     #[arg(long, value_name = "DIR", value_parser = parse_directory)]

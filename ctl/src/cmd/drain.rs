@@ -26,6 +26,8 @@ use nix::unistd::User;
 use pmig_agent::client::Client;
 use pmig_agent::cordon::Cordon;
 use pmig_agent::cordon::Maintenance;
+use pmig_agent::reboot::away::Away;
+use pmig_agent::reboot::save;
 use pmig_drain::report::DrainReport;
 use pmig_drain::report::Item;
 use pmig_drain::report::Outcome;
@@ -88,7 +90,10 @@ pub(super) fn run(
         excepted: Vec::new(),
     };
     if arguments.temporary && arguments.system && !arguments.no_twin && criteria.is_whole_host() {
-        return twin::drain(context, arguments, verbose);
+        if !save::is_committed()? && Away::current()?.is_none() {
+            return twin::drain(context, arguments, verbose);
+        }
+        eprintln!("pmigctl: this host's work is already saved or in its twin, so this drains only what is left");
     }
     let excepted_users: anyhow::Result<Vec<u32>> = arguments
         .except_user

@@ -317,7 +317,7 @@ fn plan_and_reboot(
         match &all.around {
             _ if context.json => print_json(&plan, reboots)?,
             _ if !reboots => {}
-            Some(name) => println!("This command ends now, so that {name} can be kept. The reboot follows; if not, `pmigctl status` says why."),
+            Some(name) => println!("This command ends now, so that {name} can be kept. The rest follows; if not, `pmigctl status` says why."),
             None => match &arguments.twin.via {
                 Some(spare) => {
                     let next = match arguments.twin.no_reboot {

@@ -9,7 +9,6 @@ use crate::cli::reboot::RebootArgs;
 use crate::cli::reboot::TwinArgs;
 use crate::cli::reboot::TwinStep;
 use crate::cli::DrainArgs;
-use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::interrupt;
 use crate::cmd::reboot;
@@ -17,7 +16,6 @@ use anyhow::Context as _;
 use humantime::format_duration;
 use pmig_agent::api::reboot::ReturnRequest;
 use pmig_agent::client::Client;
-use pmig_agent::cordon::Maintenance;
 use pmig_agent::reboot::away;
 use pmig_agent::reboot::away::Away;
 use pmig_agent::reboot::boot;
@@ -117,19 +115,7 @@ pub(super) fn drain(
         drained: None,
         risks: drain.risks.clone(),
     };
-    // It can be repeated, as any drain.
-    if Away::current()?.is_some() && !Away::is_due()? {
-        eprintln!("pmigctl: this host's work is in its twin already");
-        return Ok(ExitStatus::Success);
-    }
-    let status = reboot::run(context, &arguments, verbose);
-    if Away::current()?.is_some() && !drain.dry_run {
-        let maintenance = Maintenance::of(&context::state_directory());
-        maintenance
-            .begin()
-            .context("cannot keep this host drained across reboots")?;
-    }
-    status.map(|status| match status {
+    reboot::run(context, &arguments, verbose).map(|status| match status {
         ExitStatus::NotMovable => ExitStatus::Stayed,
         status => status,
     })

@@ -56,7 +56,11 @@ pub(super) fn run(
     let returned = returned.transpose()?;
     let state = context::state_directory();
     let (maintenance, cordon) = (Maintenance::of(&state), Cordon::of(&context.socket));
-    let lift = || io::Result::Ok(maintenance.end()? | cordon.lift()?);
+    let lift = || {
+        // Its ports are the twin's.
+        let is_away = geteuid().is_root() && Away::current()?.is_some();
+        io::Result::Ok(maintenance.end()? | (!is_away && cordon.lift()?))
+    };
     let was_drained = match is_dry {
         true => maintenance.is_set() || cordon.is_set(),
         false => lift().context("cannot undrain this host")?,
@@ -89,6 +93,9 @@ pub(super) fn run(
         let mut out = io::stdout().lock();
         match was_drained {
             _ if is_dry => {}
+            _ if geteuid().is_root() && Away::current()?.is_some() => {
+                writeln!(out, "this host stays drained while its work is in a twin")?
+            }
             true => writeln!(out, "this host accepts migrations again")?,
             false if !recalls => writeln!(out, "this host was not drained")?,
             false => {}

@@ -5,10 +5,12 @@
 //! A conflict in the directory of a system account is decided for all of that, since a database must not get files of both hosts.
 //! The twin's files wait in a staging directory of the same file system, and nothing else changes until [`Merge::apply`].
 
+use crate::file_systems::FileSystems;
 use crate::file_systems::Tree;
 use crate::file_systems::STAGING;
 use crate::paths::remove_all;
 use crate::paths::Place;
+use crate::snapshot::is_in_unit;
 use crate::snapshot::Attributes;
 use crate::snapshot::Change;
 use crate::snapshot::Snapshot;
@@ -84,6 +86,8 @@ pub struct Plan {
 pub struct Merge {
     tree: OwnedFd,
     point: PathBuf,
+    /// The mount points of the server, and what the twin has not got.
+    fixed: Vec<PathBuf>,
 }
 
 /// Returns whether programs only append to the file at `path`.
@@ -135,7 +139,19 @@ impl Merge {
         Self {
             tree,
             point: point.into(),
+            fixed: vec![point.join(STAGING)],
         }
+    }
+
+    /// Keeps the mounts of `all`, and the paths that its twin has not got, where they are.
+    pub fn within(mut self, all: &FileSystems) -> Self {
+        let points = all.mounts.iter().map(|mount| &mount.point);
+        self.fixed.extend(points.chain(&all.hidden).cloned());
+        for tree in &all.trees {
+            self.fixed
+                .extend(tree.excluded.iter().map(|path| tree.point.join(path)));
+        }
+        self
     }
 
     /// Lets [`Self::of_marked`] recognize the file system of `tree` after a boot.
@@ -215,22 +231,13 @@ impl Merge {
         departed_ns: i64,
         (winner, units): (Option<Side>, &BTreeSet<Vec<u8>>),
     ) -> io::Result<Plan> {
-        let (mut plan, mut skipped) = (
-            Plan::default(),
-            Vec::from_iter(units.iter().map(Vec::as_slice)),
-        );
+        let (mut plan, mut skipped) = (Plan::default(), Vec::<&[u8]>::new());
         for unit in units.iter().filter(|_| winner == Some(Side::Twin)) {
-            let is_there = |change: &Change| change.path == *unit && change.now.is_some();
-            plan.steps.push(Step {
-                path: unit.clone(),
-                replaced: None,
-                is_directory: changes.iter().any(is_there).then_some(false),
-                appends: None,
-            });
+            self.replace_whole(unit, changes, &mut plan.steps)?;
         }
         let mut directories = BTreeSet::<&Path>::new();
         for change @ Change { path, base, now } in changes {
-            if skipped.iter().any(|above| is_below(path, above)) {
+            if is_in_unit(path, units) || skipped.iter().any(|above| is_below(path, above)) {
                 continue;
             }
             let place = Place::find(&self.tree, path)?;
@@ -273,13 +280,16 @@ impl Merge {
                 }
                 _ => is_unchanged || is_fence(&self.point.join(path_of(path))),
             };
-            let around = if is_free {
-                Vec::new()
-            } else {
-                self.units_around(path)?
-            };
-            let winner = winner.filter(|_| around.is_empty());
-            plan.units.extend(around);
+            let is_of_daemon = [base, now]
+                .into_iter()
+                .flatten()
+                .any(|own| SYSTEM_UIDS.contains(&own.uid));
+            let unit = (!is_free)
+                .then(|| self.unit_around(path, is_of_daemon))
+                .transpose()?
+                .flatten();
+            let winner = winner.filter(|_| unit.is_none());
+            plan.units.extend(unit);
             match winner.filter(|_| !is_free) {
                 None if is_free => {}
                 Some(Side::Twin) => step.replaced = None,
@@ -297,32 +307,88 @@ impl Merge {
         Ok(plan)
     }
 
-    /// Returns the outermost directory of a system account around `path`. The root of the tree cannot be renamed, so its entries
-    /// stand for it.
-    fn units_around(&self, path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    /// Returns the outermost directory of a system account around `path`. If `is_of_daemon`, one that the server has removed counts.
+    fn unit_around(&self, path: &[u8], is_of_daemon: bool) -> io::Result<Option<Vec<u8>>> {
         if SYSTEM_UIDS.contains(&rustix::fs::fstat(&self.tree)?.st_uid) {
-            let mut names = Vec::from([path
-                .split(|byte| *byte == b'/')
-                .next()
-                .unwrap_or(path)
-                .to_vec()]);
-            for entry in fs::read_dir(procfs::path::own_fd(self.tree.as_raw_fd()))? {
-                names.push(entry?.file_name().into_encoded_bytes());
-            }
-            names.retain(|name| {
-                ![STAGING, "lost+found"]
-                    .map(str::as_bytes)
-                    .contains(&&name[..])
-            });
-            return Ok(names);
+            return Ok(Some(Vec::new()));
         }
         for (end, _) in path.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
             let above = Attributes::at(Place::find(&self.tree, &path[..end])?.as_ref())?;
-            if above.is_some_and(|(own, _)| own.is_directory() && SYSTEM_UIDS.contains(&own.uid)) {
-                return Ok(vec![path[..end].to_vec()]);
+            let above = above.map(|(own, _)| own).filter(Attributes::is_directory);
+            if above.map_or(is_of_daemon, |own| SYSTEM_UIDS.contains(&own.uid)) {
+                return Ok(Some(path[..end].to_vec()));
             }
         }
-        Ok(Vec::new())
+        Ok(None)
+    }
+
+    /// Completes the `units` of each of `trees`, since a daemon's directory may have mounts in it.
+    pub fn join_units(trees: &[Self], units: &mut [BTreeSet<Vec<u8>>]) -> io::Result<()> {
+        let pairs =
+            (0..trees.len()).flat_map(|outer| (0..trees.len()).map(move |inner| (outer, inner)));
+        let mut around = Vec::new();
+        for (outer, inner) in pairs.filter(|(outer, inner)| outer != inner) {
+            if let Ok(point) = trees[inner].point.strip_prefix(&trees[outer].point) {
+                let unit = trees[outer].unit_around(point.as_os_str().as_encoded_bytes(), false)?;
+                around.extend(unit.map(|unit| (outer, unit, inner)));
+            }
+        }
+        for (outer, unit, inner) in &around {
+            if !units[*inner].is_empty() {
+                units[*outer].insert(unit.clone());
+            }
+        }
+        for (outer, unit, inner) in &around {
+            if units[*outer].contains(unit) {
+                units[*inner] = BTreeSet::from([Vec::new()]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the steps that set `path` aside for the twin's. What is fixed stays, so the directories around that go entry by entry.
+    fn replace_whole(
+        &self,
+        path: &[u8],
+        changes: &[Change],
+        steps: &mut Vec<Step>,
+    ) -> io::Result<()> {
+        let whole = self.point.join(path_of(path));
+        if !path.is_empty() && self.fixed.contains(&whole) {
+            return Ok(());
+        }
+        let present = || {
+            changes
+                .iter()
+                .filter(|change| change.now.is_some())
+                .map(|change| path_of(&change.path))
+        };
+        let has_fixed = self.fixed.iter().any(|fixed| fixed.starts_with(&whole));
+        let directory = match path {
+            [] => Some(File::open(procfs::path::own_fd(self.tree.as_raw_fd()))?),
+            _ => Place::find(&self.tree, path)?
+                .filter(|_| has_fixed)
+                .map_or(Ok(None), |place| {
+                    place.open(OFlags::DIRECTORY).unless_gone()
+                })?,
+        };
+        let Some(directory) = directory else {
+            steps.push(Step {
+                path: path.to_vec(),
+                replaced: None,
+                is_directory: present().any(|own| own == path_of(path)).then_some(false),
+                appends: None,
+            });
+            return Ok(());
+        };
+        let of_twin = present().filter(|own| own.parent() == Some(path_of(path)));
+        let mut entries = BTreeSet::from_iter(of_twin.map(Path::to_owned));
+        for entry in fs::read_dir(procfs::path::own_fd(directory.as_raw_fd()))? {
+            entries.insert(path_of(path).join(entry?.file_name()));
+        }
+        entries.iter().try_for_each(|entry| {
+            self.replace_whole(entry.as_os_str().as_encoded_bytes(), changes, steps)
+        })
     }
 
     /// Returns whether the server has changed the `path` that was `base` at the departure.

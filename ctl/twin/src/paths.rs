@@ -57,7 +57,11 @@ impl Place {
         }
         self.copy_to(to)?;
         rustix::fs::syncfs(fs::File::open(to.path.with_file_name("."))?)?;
-        remove_all(&self.path)
+        // After a crash, the rest of a directory must not be taken for all of it.
+        let moved = self.path.with_added_extension("pmig-moved");
+        fs::rename(&self.path, &moved)?;
+        fs::File::open(self.path.with_file_name("."))?.sync_all()?;
+        remove_all(&moved)
     }
 
     fn copy_to(&self, to: &Self) -> io::Result<()> {

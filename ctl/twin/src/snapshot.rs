@@ -4,7 +4,6 @@
 //! The inode number and the ctime decide that, and no program can keep both while it changes a file.
 
 use crate::paths::Place;
-use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::xattr;
@@ -110,6 +109,13 @@ impl Attributes {
     }
 }
 
+/// Returns whether `path` is in one of `units`, of which the empty one is the whole tree.
+pub(crate) fn is_in_unit(path: &[u8], units: &BTreeSet<Vec<u8>>) -> bool {
+    units
+        .iter()
+        .any(|unit| path_of(path).starts_with(path_of(unit)))
+}
+
 impl Entry {
     /// Reads what is at the relative `path`, which is no directory.
     fn at(root: &File, path: &[u8]) -> io::Result<Option<Self>> {
@@ -188,30 +194,28 @@ impl Snapshot {
         self.0.into_iter().map(|(path, _)| path.into())
     }
 
-    /// Returns those of its files in the tree at `root` that are unchanged, and whose inode numbers are `wanted`.
-    pub(crate) fn unchanged(&self, root: &File, wanted: &HashSet<u64>) -> io::Result<Vec<Change>> {
+    /// Returns those of its files in the tree at `root` that are unchanged and have one of `inodes`, and the `copies` of such files.
+    pub(crate) fn unchanged(
+        &self,
+        root: &File,
+        inodes: &HashSet<u64>,
+        copies: &BTreeSet<Vec<u8>>,
+    ) -> io::Result<Vec<Change>> {
         let mut found = Vec::new();
-        let is_wanted =
-            |entry: &Entry| entry.attributes.is_file() && wanted.contains(&entry.version.0);
-        for (path, entry) in self.0.iter().filter(|(_, entry)| is_wanted(entry)) {
-            found.extend((Entry::at(root, path)? == Some(*entry)).then(|| Change {
-                path: path.to_vec(),
-                base: Some(entry.attributes),
-                now: Some(entry.attributes),
-            }));
+        for (path, base) in self.0.iter().filter(|(_, base)| base.attributes.is_file()) {
+            let is_copy = copies.contains(&**path);
+            let is_same = |now: Entry| now == *base || is_copy && now.attributes == base.attributes;
+            if (is_copy || inodes.contains(&base.version.0))
+                && Entry::at(root, path)?.is_some_and(is_same)
+            {
+                found.push(Change {
+                    path: path.to_vec(),
+                    base: Some(base.attributes),
+                    now: Some(base.attributes),
+                });
+            }
         }
         Ok(found)
-    }
-
-    /// Takes the file that is at `path` now for the one that it has listed.
-    pub(crate) fn adopt(&mut self, root: &File, path: &[u8]) -> io::Result<()> {
-        if let Ok(index) = self.0.binary_search_by(|(own, _)| (**own).cmp(path))
-            && let Some(now) =
-                Entry::at(root, path)?.filter(|now| now.attributes == self.0[index].1.attributes)
-        {
-            self.0[index].1 = now;
-        }
-        Ok(())
     }
 
     /// Returns what has changed since in the tree at `root`, and all that is in `units`, sorted by path. A tree that changes meanwhile
@@ -234,7 +238,7 @@ impl Snapshot {
                 is_seen[index] = true;
                 self.0[index].1
             });
-            let is_listed = base != Some(now) || units.iter().any(|unit| is_below(path, unit));
+            let is_listed = base != Some(now) || is_in_unit(path, units);
             changes.extend(is_listed.then(|| change(path, [base, Some(now)])));
         })?;
         let deleted = self.0.iter().zip(is_seen).filter(|(_, is_seen)| !is_seen);

@@ -11,12 +11,14 @@ use crate::links::Link;
 use crate::paths::remove_all;
 use crate::paths::remove_replica;
 use crate::paths::Place;
+use crate::snapshot::is_in_unit;
 use crate::snapshot::Change;
 use crate::snapshot::Snapshot;
 use pmig_host::paths::path_of;
 use pmig_proto::MigrationId;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use serde::Deserialize;
@@ -44,6 +46,8 @@ const PARTLY_OF_A_BOOT: [(&str, &[&str]); 2] = [
         &["coredump", "deb-systemd-", "linger", "timers"],
     ),
 ];
+
+const COPIES: &str = "copies-1";
 
 /// What a twin needs to know of its server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -269,17 +273,27 @@ impl Twin {
             .writable()
             .map(|tree| self.snapshot(tree, b""))
             .collect();
-        self.write_base(&all?)
-    }
-
-    pub(crate) fn write_base(&self, base: &[Snapshot]) -> io::Result<()> {
-        let bytes = postcard::to_vec(base).map_err(io::Error::other)?;
+        stored::remove(&self.state.join(COPIES))?;
+        let bytes = postcard::to_vec(&all?).map_err(io::Error::other)?;
         atomic_file::replace(&self.state.join("base-1"), &bytes, 0o600, Durability::Full).map(drop)
     }
 
     /// Reads what [`Self::record_base`] has written.
     pub fn base(&self) -> io::Result<Vec<Snapshot>> {
         postcard::from_bytes(&fs::read(self.state.join("base-1"))?).map_err(io::Error::other)
+    }
+
+    /// Returns for each of so many writable `trees` the files that [`Self::detach`] may have replaced.
+    pub(crate) fn copies(&self, trees: usize) -> io::Result<Vec<BTreeSet<Vec<u8>>>> {
+        match fs::read(self.state.join(COPIES)).unless_gone()? {
+            Some(bytes) => postcard::from_bytes(&bytes).map_err(io::Error::other),
+            None => Ok(vec![BTreeSet::new(); trees]),
+        }
+    }
+
+    pub(crate) fn record_copies(&self, copies: &[BTreeSet<Vec<u8>>]) -> io::Result<()> {
+        let bytes = postcard::to_vec(copies).map_err(io::Error::other)?;
+        atomic_file::replace(&self.state.join(COPIES), &bytes, 0o600, Durability::Full).map(drop)
     }
 
     /// Returns the changes of each writable tree since `base`, and all that is in its `units`.
@@ -289,11 +303,18 @@ impl Twin {
         base: &[Snapshot],
         units: &[BTreeSet<Vec<u8>>],
     ) -> io::Result<Vec<Vec<Change>>> {
-        let of_tree = |(index, (tree, base)): (usize, (&Tree, &Snapshot))| {
-            let units = units.get(index).cloned().unwrap_or_default();
-            base.changes(&self.root_of(tree), &is_ignored(tree), &units)
-        };
-        all.writable().zip(base).enumerate().map(of_tree).collect()
+        let mut found = Vec::new();
+        for ((tree, base), copies) in all.writable().zip(base).zip(self.copies(base.len())?) {
+            let units = units.get(found.len()).cloned().unwrap_or_default();
+            let mut changes = base.changes(&self.root_of(tree), &is_ignored(tree), &units)?;
+            changes.retain(|change| {
+                change.now != change.base
+                    || !copies.contains(&change.path)
+                    || is_in_unit(&change.path, &units)
+            });
+            found.push(changes);
+        }
+        Ok(found)
     }
 
     /// Deletes it. It must not run.

@@ -318,7 +318,7 @@ fn a_conflict_is_decided_for_the_whole_directory_of_a_daemon() -> io::Result<()>
         }
     };
     let contents = |root: &Path| {
-        let files = ["both", "home", "new", "twin"]
+        let files = ["both", "gone", "home", "new", "twin", "late"]
             .map(|name| fs::read_to_string(root.join(name)).unwrap_or_default());
         files.join(",")
     };
@@ -330,26 +330,63 @@ fn a_conflict_is_decided_for_the_whole_directory_of_a_daemon() -> io::Result<()>
     ] {
         let trip = Trip::new("", |home| {
             fs::create_dir_all(home.join(top)).expect("a directory");
-            write(&home.join(top), "both home twin", "old");
+            write(&home.join(top), "both gone home twin", "old");
             std::os::unix::fs::chown(home.join(top), Some(104), None).expect("an owner");
         })?;
         let (home, twin) = (trip.home.path().join(top), trip.twin.path().join(top));
         write(&home, "both home new", "home");
-        write(&twin, "both twin", "twin");
+        fs::remove_file(home.join("gone"))?;
+        write(&twin, "both late twin", "twin");
         assert_eq!(trip.come_back(&[], None)?, [Path::new(top).join("both")]);
         assert_eq!(trip.come_back(&[], Some(winner))?, NONE);
         let expected = if winner == Side::Twin {
-            "twin,old,,twin"
+            "twin,old,old,,twin,twin"
         } else {
-            "home,home,home,old"
+            "home,,home,home,old,"
         };
         assert_eq!(contents(&home), expected, "{winner:?} {top}");
         if (winner, top) == (Side::Twin, "db") {
             assert_eq!(
                 contents(&home.with_extension("pmig-home")),
-                "home,home,home,old"
+                "home,,home,home,old,"
             );
         }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_daemons_directory_comes_back_whole_around_what_the_twin_has_not_got() -> io::Result<()> {
+    for is_removed in [false, true] {
+        let mut trip = Trip::new("", |home| {
+            fs::create_dir_all(home.join("db/main")).expect("a directory");
+            for path in ["db/main/log", "db/main/table"] {
+                fs::write(home.join(path), "old").expect("a file");
+            }
+            for path in ["db", "db/main/log"] {
+                std::os::unix::fs::chown(home.join(path), Some(104), None).expect("an owner");
+            }
+        })?;
+        let home = trip.home.path().to_owned();
+        let trees = vec![crate::file_systems::Tree {
+            point: "".into(),
+            excluded: vec!["db/backup".into()],
+        }];
+        trip.merge = trip.merge.within(&FileSystems {
+            trees,
+            ..FileSystems::default()
+        });
+        fs::write(home.join("db/backup"), "left")?;
+        fs::write(home.join("db/main/log"), "home")?;
+        if is_removed {
+            fs::remove_dir_all(home.join("db"))?;
+        }
+        fs::write(trip.twin.path().join("db/main/log"), "twin")?;
+        assert_eq!(trip.come_back(&[], Some(Side::Twin))?, NONE);
+        let found = ["backup", "main/log", "main/table"]
+            .map(|path| fs::read_to_string(home.join("db").join(path)).unwrap_or_default());
+        assert_eq!(found, [if is_removed { "" } else { "left" }, "twin", "old"]);
     }
     Ok(())
 }

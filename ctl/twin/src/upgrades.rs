@@ -5,10 +5,8 @@
 //! To its processes that looks like the upgrade.
 
 use crate::file_systems::FileSystems;
-use crate::file_systems::Tree;
 use crate::paths::Place;
 use crate::snapshot::Change;
-use crate::snapshot::Snapshot;
 use crate::store::Twin;
 use pmig_host::paths::path_of;
 use pmig_sys::file::status_of_cached;
@@ -60,35 +58,35 @@ fn read_inodes() -> io::Result<HashSet<u64>> {
 impl Twin {
     /// Lists for each writable tree the files of packages that are in use, and as they were at the departure.
     pub fn files_in_use(&self, all: &FileSystems) -> io::Result<Vec<Vec<Change>>> {
-        let inodes = read_inodes()?;
-        let of_tree = |(tree, base): (&Tree, Snapshot)| {
-            let mut files = base.unchanged(&File::open(self.root_of(tree))?, &inodes)?;
+        let (inodes, base, mut found) = (read_inodes()?, self.base()?, Vec::new());
+        for ((tree, own), copies) in all.writable().zip(&base).zip(self.copies(base.len())?) {
+            let mut files = own.unchanged(&File::open(self.root_of(tree))?, &inodes, &copies)?;
             files.retain(|file| {
                 let path = tree.point.join(path_of(&file.path));
                 OF_PACKAGES.iter().any(|top| path.starts_with(top))
             });
-            Ok(files)
-        };
-        all.writable().zip(self.base()?).map(of_tree).collect()
+            found.push(files);
+        }
+        Ok(found)
     }
 
     /// Replaces some of those by copies, which do not count as changes.
     pub fn detach(&self, all: &FileSystems, files: &[Vec<Change>]) -> io::Result<()> {
-        if files.iter().all(Vec::is_empty) {
-            return Ok(());
+        let mut copies = self.copies(files.len())?;
+        for (copies, files) in copies.iter_mut().zip(files) {
+            copies.extend(files.iter().map(|file| file.path.clone()));
         }
+        self.record_copies(&copies)?;
         let missing = || io::Error::from(io::ErrorKind::NotFound);
         let spare = Place::find(File::open(self.directory())?, b"copy")?.ok_or_else(missing)?;
-        let mut base = self.base()?;
-        for ((tree, base), files) in all.writable().zip(&mut base).zip(files) {
+        for (tree, files) in all.writable().zip(files) {
             let root = File::open(self.root_of(tree))?;
             for Change { path, .. } in files {
                 Place::find(&root, path)?
                     .ok_or_else(missing)?
                     .renew(&spare)?;
-                base.adopt(&root, path)?;
             }
         }
-        self.write_base(&base)
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@ use crate::api::reboot::RebootPlan;
 use crate::api::reboot::RebootRequest;
 use crate::api::reboot::Via;
 use crate::clock::realtime_ns;
+use crate::cordon::Maintenance;
 use crate::migrate::data::replication_failure;
 use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
@@ -56,6 +57,7 @@ use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use pmig_twin::apparmor::Policy;
 use pmig_twin::file_systems::Tree;
+use pmig_twin::file_systems::STATE;
 use pmig_twin::host_ports::HostPorts;
 use pmig_twin::merge::Merge;
 use pmig_twin::store::Server;
@@ -316,6 +318,9 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         &Call::Start(away.trip, away.server.clone()),
     )? {
         Fate::InTwin(outcome) => {
+            if away.is_drain {
+                Maintenance::of(STATE.as_ref()).begin().map_err(failed)?;
+            }
             away.has_arrived = outcome.is_ok();
             away.advance(Stage::Away).map_err(failed)?;
             if !manager::is_shutting_down().map_err(failed)? {

@@ -4,6 +4,7 @@
 
 use crate::agent::Agent;
 use crate::api::reboot::ReturnRequest;
+use crate::cordon::Maintenance;
 use crate::migrate::data::replication_failure;
 use crate::migrate::phases::Observer;
 use crate::reboot::away::Away;
@@ -20,7 +21,6 @@ use crate::reboot::record::DIRECTORY;
 use pmig_core::obstacle::surroundings::TWIN_CONFLICT;
 use pmig_host::addresses::interface_index;
 use pmig_host::found::Found;
-use pmig_host::paths::path_of;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::address::DEFAULT_PORT;
@@ -35,7 +35,7 @@ use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::kernel::netlink::Netlink;
 use pmig_sys::kernel::Device;
-use pmig_twin::file_systems::FileSystems;
+use pmig_twin::file_systems::STATE;
 use pmig_twin::merge::Merge;
 use pmig_twin::merge::Side;
 use pmig_twin::merge::Step;
@@ -76,7 +76,7 @@ pub(super) fn address_of(away: &Away) -> Result<PeerAddress, Failure> {
 fn merges(away: &Away) -> io::Result<Vec<Merge>> {
     let trees = away.server.file_systems.writable();
     trees
-        .map(|tree| Merge::of_marked(tree, away.trip))
+        .map(|tree| Ok(Merge::of_marked(tree, away.trip)?.within(&away.server.file_systems)))
         .collect()
 }
 
@@ -258,28 +258,6 @@ fn plan(
     }
 }
 
-/// Fails if a mount would be set aside with one of the `units` of each tree.
-fn require_no_mount_in(all: &FileSystems, units: &[BTreeSet<Vec<u8>>]) -> Result<(), Failure> {
-    let points = all
-        .mounts
-        .iter()
-        .map(|mount| &mount.point)
-        .chain(&all.hidden);
-    for (tree, units) in all.writable().zip(units) {
-        for unit in units.iter().map(|unit| tree.point.join(path_of(unit))) {
-            if let Some(point) = points.clone().find(|point| point.starts_with(&unit)) {
-                let text = format!(
-                    "{} cannot be replaced by the twin's, since {} is mounted in it: copy the twin's data by hand, and use --prefer home",
-                    unit.display(),
-                    point.display()
-                );
-                return Err(Failure::new(FailureCode::NotMovable, text));
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Has the twin's checkpoints contain the files in use that this host has replaced.
 fn detach_upgraded(agent: &Agent, away: &Away, trees: &[Merge]) -> Result<(), Failure> {
     let mut connection = calls::open(agent, &address_of(away)?, &Call::Detach(away.trip))?;
@@ -321,11 +299,9 @@ fn fetch(
             let undecided = tree.plan(changes, away.departed_ns, (None, units));
             *units = undecided.map_err(failed)?.units;
         }
+        Merge::join_units(&trees, &mut units).map_err(failed)?;
     }
     plan(away, &trees, &so_far, (winner, &units))?;
-    if winner == Some(Side::Twin) {
-        require_no_mount_in(&away.server.file_systems, &units)?;
-    }
     detach_upgraded(agent, away, &trees)?;
     let stage = |(tree, changes): (&Merge, &Vec<Change>)| {
         tree.seed(changes).and_then(|()| tree.open_staged())
@@ -421,6 +397,9 @@ pub(super) fn resume(agent: &Agent, away: &Away, has_returned: bool) -> Result<O
                 "The twin on {} has gone down meanwhile. Its jobs have ended, and only the system's services have started again.",
                 away.spare
             ));
+        }
+        if away.is_drain {
+            Maintenance::of(STATE.as_ref()).end()?;
         }
         away.forget()?;
         agent.options.cordon.lift()?;
