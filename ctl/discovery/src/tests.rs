@@ -931,7 +931,7 @@ fn the_files_of_its_user_are_compared_for_own_code() {
 fn files_of_other_users_are_compared_even_before_they_are_used() {
     let mut host = Fixture::new();
     host.install("db", "", "/var/lib/db/");
-    let all = "/srv/assets/1 /srv/closed/1 /srv/old.tar /srv/secret/1 /home/ann/1 /var/lib/db/1";
+    let all = "/srv/assets/1 /srv/closed/1 /srv/old.tar /srv/secret/1 /home/ann/1 /var/lib/db/1 /var/lib/tables/1";
     host.create(DB, all);
     let closed = fs::Permissions::from_mode(0o600);
     for path in ["/srv/secret/1", "/srv/closed"] {
@@ -945,7 +945,12 @@ fn files_of_other_users_are_compared_even_before_they_are_used() {
     host.mounts[0].options.push("noatime".into());
     assert_eq!(
         compared(&host.discover("own.service")),
-        ["/home/ann", "/srv/assets", "/srv/old.tar"]
+        [
+            "/home/ann",
+            "/srv/assets",
+            "/srv/old.tar",
+            "/var/lib/tables"
+        ]
     );
 }
 

@@ -317,7 +317,13 @@ impl<'a> Judge<'a> {
         // Code that no package has may compute any path, at any later time. So no timestamp can clear a file that it can
         // open, unless that is another user's and a package accounts for it, or is in a home that only root's rights open.
         let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
-        let is_candidate = (is_used || !is_loose_archive)
+        // The state of a daemon that is stopped differs on any two hosts.
+        let is_of_daemon = !is_own
+            && file.uid != 0
+            && !LOGIN_UIDS.contains(&file.uid)
+            && self.area.path.starts_with("/var")
+            && !self.area.path.starts_with(WEB_ROOT);
+        let is_candidate = (is_used || !is_loose_archive && !is_of_daemon)
             && (is_own
                 || is_reachable
                     && (in_home.is_empty() || !self.reader.is_root())
