@@ -23,6 +23,8 @@ pub(crate) struct Evidence<'a> {
     pub(crate) service: &'a Service<'a>,
     /// See [`crate::surroundings::References`].
     pub(crate) has_own_code: bool,
+    /// Likewise.
+    pub(crate) scripted: BTreeSet<PathBuf>,
     /// See [`crate::Overrides::visits_since`].
     pub(crate) visits_since: Option<i64>,
     staying: &'a [Process],
@@ -58,6 +60,7 @@ impl<'a> Evidence<'a> {
             lists,
             service,
             has_own_code,
+            scripted: BTreeSet::new(),
             visits_since: None,
             staying,
             programs,
@@ -113,6 +116,11 @@ impl<'a> Evidence<'a> {
                     .any(|file| file.starts_with(path))
         };
         self.has_own_code && !self.staying.iter().any(is_anothers)
+    }
+
+    /// Returns whether its own code names `path`: a program contains that, or a script has it or a directory around it.
+    pub(crate) fn names(&self, path: &Path) -> bool {
+        path.ancestors().any(|above| self.scripted.contains(above)) || self.is_compiled_in(path)
     }
 
     /// Returns whether its programs contain `path`. One that cannot be read may.

@@ -954,6 +954,37 @@ fn files_of_other_users_are_compared_even_before_they_are_used() {
     );
 }
 
+#[test]
+#[ignore = "needs root"]
+fn what_own_code_names_is_compared_whoever_accounts_for_it() {
+    let mut host = web_server();
+    host.install("db", "", "/var/lib/db/");
+    host.create(DB, "/var/lib/db/1 /var/spool/old/1 /srv/old.tar");
+    host.create(WWW, "/var/lib/web/1");
+    host.create(1000, "/home/ann/1");
+    host.write("/usr/bin/own", "\0");
+    host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());
+    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
+    host.write(
+        "/usr/bin/own",
+        "\0/home/ann/%s\0/var/lib/db\0/srv/old.tar\0/var/lib/web",
+    );
+    assert_eq!(
+        compared(&host.discover("own.service")),
+        ["/home/ann", "/srv/old.tar", "/var/lib/db", "/var/lib/web"]
+    );
+    host.write(
+        "/usr/local/bin/backup.sh",
+        "tar cf - /var/lib/$1 /var/spool",
+    );
+    let command = r#"("/bin/sh", ["sh", "/usr/local/bin/backup.sh"], false)"#;
+    host.start("backup.service", &[0], &[("ExecStart", command)]);
+    assert_eq!(
+        compared(&host.discover("backup.service")),
+        ["/var/lib/db", "/var/lib/web", "/var/spool/old"]
+    );
+}
+
 /// After random changes, the search that follows them agrees with a new survey.
 #[test]
 #[ignore = "needs root"]

@@ -71,6 +71,8 @@ struct Area {
     is_packaged: bool,
     /// Whether it is one of [`SCRATCH`].
     is_scratch: bool,
+    /// Whether the service's own code names it.
+    is_named: bool,
     files: Vec<DataFile>,
     /// Whether all entries were read. `None` if the caller may not read them.
     is_complete: Option<bool>,
@@ -213,7 +215,8 @@ impl Area {
         is_claimed: &dyn Fn(&Path) -> bool,
     ) -> io::Result<bool> {
         // What root keeps there is the state of the operating system, or of a service that runs as root.
-        let skips_root = self.is_packaged && !reader.is_root() && !self.path.starts_with(WEB_ROOT);
+        let skips_root = self.is_packaged
+            && !(self.is_named || reader.is_root() || self.path.starts_with(WEB_ROOT));
         let mut pending = VecDeque::from([(self.path.clone(), true)]);
         for _ in 0..limit {
             let Some((path, is_reachable)) = pending.pop_front() else {
@@ -314,8 +317,8 @@ impl<'a> Judge<'a> {
             around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
         let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
             || file.rights & libc::S_IROTH != 0 && self.may_have_read(file);
-        // Code that no package has may compute any path, at any later time. So no timestamp can clear a file that it can
-        // open, unless that is another user's and a package accounts for it, or is in a home that only root's rights open.
+        // Code that no package has may compute any path, at any later time, so no timestamp clears a file that it can open.
+        // Unless it names the area, the state of packages and daemons does not count, nor what only root's rights open in a home.
         let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
         // The state of a daemon that is stopped differs on any two hosts.
         let is_of_daemon = !is_own
@@ -328,11 +331,10 @@ impl<'a> Judge<'a> {
                 || is_reachable
                     && (in_home.is_empty() || !self.reader.is_root())
                     && !self.area.is_of_system(evidence.lists));
-        if !is_candidate
+        if !(self.area.is_named && is_reachable || is_candidate && evidence.may_be_its(innermost))
             || file.is_empty()
             || in_home.iter().any(is_of_login)
             || evidence.precedes_visit(file.mtime)
-            || !evidence.may_be_its(innermost)
         {
             return Ok(Verdict::Stays);
         }
@@ -438,7 +440,7 @@ fn areas(
     lists: &Lists,
     reader: &Reader,
     passes: usize,
-    is_claimed: &dyn Fn(&Path) -> bool,
+    [is_claimed, is_named]: [&dyn Fn(&Path) -> bool; 2],
 ) -> io::Result<Vec<Area>> {
     let (mut paths, packaged) = (outermost(host)?, lists.in_var());
     if reader.uids.iter().any(|uid| *uid != 0) {
@@ -448,6 +450,7 @@ fn areas(
     let mut areas = Vec::from_iter(paths.into_keys().map(|path| Area {
         is_packaged: packaged.contains(path.as_os_str().as_encoded_bytes()),
         is_scratch: SCRATCH.iter().any(|other| path == Path::new(other)),
+        is_named: is_named(&path),
         path,
         files: Vec::new(),
         is_complete: Some(false),
@@ -491,6 +494,7 @@ fn system_areas(
     let area = |(path, files): (PathBuf, Vec<_>)| Area {
         is_packaged: !lists.owners(&path).is_empty(),
         is_scratch: false,
+        is_named: false,
         path,
         files: Vec::from_iter(files.into_iter().map(file)),
         is_complete: Some(true),
@@ -501,7 +505,8 @@ fn system_areas(
 
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
-    let mut areas = areas(host, &Lists::load(host)?, &Reader::default(), 1, is_claimed)?;
+    let (lists, reader) = (Lists::load(host)?, Reader::default());
+    let mut areas = areas(host, &lists, &reader, 1, [is_claimed, &|_| false])?;
     areas.retain(|area| {
         !(area.path.ancestors().any(is_claimed)
             || (area.is_complete == Some(true) && area.files.is_empty()))
@@ -536,7 +541,10 @@ pub(crate) fn of_service(
         !is_searched(path) || above.any(|above| claimed.contains(above.as_os_str()))
     };
     let passes = if evidence.has_own_code { 2 } else { 1 };
-    let mut areas = areas(host, lists, &reader, passes, &is_known)?;
+    // Runtimes contain the names of /root and /tmp.
+    let is_named =
+        |path: &Path| is_searched(path) && classify(path) == Class::Data && evidence.names(path);
+    let mut areas = areas(host, lists, &reader, passes, [&is_known, &is_named])?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     let mut room = files::MAX_BYTES;
     for area in &areas {

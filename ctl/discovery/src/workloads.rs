@@ -73,10 +73,21 @@ pub(crate) fn service(
     };
     let mut discovery = facts.settle(claims.clone(), overrides)?;
     if !overrides.skips_digests {
+        let references = References::of(host, &catalog, &service, &findings)?;
+        let mut evidence = Evidence::new(
+            host,
+            &catalog.lists,
+            &service,
+            &processes.staying,
+            references.has_own_code,
+        )?;
+        evidence.scripted = references.scripted.clone();
+        evidence.visits_since = overrides.visits_since;
         let of_rivals = rivals
             .iter()
             .flat_map(|rival| &rival.claims)
-            .map(|claim| &claim.item);
+            .map(|claim| &claim.item)
+            .filter(|item| !evidence.names(&item.path));
         let paths = discovery
             .workload
             .items
@@ -89,15 +100,6 @@ pub(crate) fn service(
                 .chain(&overrides.claimed_by_group)
                 .map(PathBuf::as_path),
         );
-        let references = References::of(host, &catalog, &service, &findings)?;
-        let mut evidence = Evidence::new(
-            host,
-            &catalog.lists,
-            &service,
-            &processes.staying,
-            references.has_own_code,
-        )?;
-        evidence.visits_since = overrides.visits_since;
         let changes = overrides.watches.then(|| Changes::watch(host));
         let changes = changes.transpose()?;
         let unclaimed = unclaimed::of_service(host, &evidence, &known, &|_| true)?;
@@ -120,6 +122,7 @@ pub(crate) fn service(
                 properties: service.properties,
                 staying: processes.staying.clone(),
                 has_own_code: references.has_own_code,
+                scripted: references.scripted.clone(),
                 visits_since: overrides.visits_since,
                 compared: unclaimed.files.clone(),
             };

@@ -23,6 +23,7 @@ use crate::declarations::Declaration;
 use crate::firewall::Firewall;
 use crate::host::on_host;
 use crate::host::Host;
+use crate::mentions::paths_in;
 use crate::service::Catalog;
 use crate::service::Findings;
 use crate::service::Service;
@@ -64,6 +65,8 @@ pub struct References {
     checksum: u32,
     /// Whether it runs code that no package has, whose needs pmig cannot know.
     pub(crate) has_own_code: bool,
+    /// The paths in the scripts among that code.
+    pub(crate) scripted: BTreeSet<PathBuf>,
     /// The files that such code may use, and that stay.
     pub(crate) files: Vec<StayingFile>,
 }
@@ -84,6 +87,11 @@ impl References {
             peers: Wanted::of_service(service.unit, &texts, has_own_code),
             checksum: texts.checksum(),
             has_own_code,
+            scripted: texts
+                .scripts
+                .iter()
+                .flat_map(|text| paths_in(text))
+                .collect(),
             files: Vec::new(),
             accounts: accounts::of(host, service, &texts)?,
             software: software::of(host, catalog, service, &findings.family, &texts)?,
