@@ -495,8 +495,8 @@ def failures() -> None:
     restarts("again during the restore", await_boot())
 
 
-def longest_wait(command: str) -> float:
-    """Returns how long a client of redis waits at most. It connects again at once."""
+def longest_wait(way: Callable[[], dict]) -> float:
+    """Returns how long a client of redis waits at most during a `way` to reboot. It connects again at once."""
     is_over = threading.Event()
 
     def ask_steadily() -> float:
@@ -516,7 +516,7 @@ def longest_wait(command: str) -> float:
 
     with ThreadPoolExecutor() as pool:
         waits = pool.submit(ask_steadily)
-        outcome = reboot(command)
+        outcome = way()
         assert not outcome.get("lost"), outcome
         # It has loaded its data, and has answered the client.
         until(SERVER, "redis-cli ping | grep PONG")
@@ -525,16 +525,20 @@ def longest_wait(command: str) -> float:
     return waits.result()
 
 
+def fill_redis(mib: int) -> None:
+    run(SERVER, "! grep -x 'appendonly yes' /etc/redis/redis.conf || { sed -i /^appendonly.yes/d /etc/redis/redis.conf && systemctl restart redis-server; }")
+    fill = f"for n = 1, {mib * 1024} do redis.call('set', n, string.rep(redis.sha1hex(n), 25)) end"
+    run(SERVER, f"redis-cli eval {shlex.quote(fill)} 0")
+
+
 def waits(*sizes: int) -> None:
     """Prints the longest wait under `pmigctl reboot` and under `systemctl reboot`, with so many MiB in redis."""
     prepare()
     start_redis()
-    run(SERVER, "sed -i /^appendonly.yes/d /etc/redis/redis.conf && systemctl restart redis-server")
     for mib in sizes:
-        fill = f"for n = 1, {mib * 1024} do redis.call('set', n, string.rep(redis.sha1hex(n), 25)) end"
-        run(SERVER, f"redis-cli eval {shlex.quote(fill)} 0")
+        fill_redis(mib)
         for command in ("pmigctl reboot", "systemctl reboot", "systemctl reboot", "pmigctl reboot"):
-            print(f"RESULT {mib} MiB, {command}: {longest_wait(command):.1f} s")
+            print(f"RESULT {mib} MiB, {command}: {longest_wait(partial(reboot, command)):.1f} s")
         assert int(run(SERVER, "redis-cli dbsize")) == mib * 1024 + 1
 
 

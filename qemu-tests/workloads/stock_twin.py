@@ -43,13 +43,16 @@ from stock_reboot import (
     WHOLE_SERVER,
     Check,
     Part,
+    fill_redis,
     firewall,
+    longest_wait,
     outgoing,
     podman,
     prepare_boot,
     redis,
     start_redis,
 )
+from stock_reboot import reboot as reboot_by
 
 SPARE = 2
 AWAY = "/var/lib/pmig/away.json"
@@ -228,11 +231,13 @@ def echoes() -> None:
 
 
 def conflicts() -> None:
-    """What one side has changed is kept, and a file that both have changed stops the way back."""
+    """What one side has changed is kept. A file that both have changed stops the way back, and so does a restore that fails."""
     prepare()
     start_redis()
     pid = main_pid(SERVER, REDIS)
-    run(SERVER, "mkdir -p /srv/site && cd /srv/site && for name in both home twin gone /var/log/site.log; do echo old >$name; done")
+    names = "both edited gone home replaced twin /var/log/site.log"
+    run(SERVER, f"mkdir -p /srv/site && cd /srv/site && for name in {names}; do echo old >$name; done")
+    run(SERVER, "systemd-run --unit reader sh -c 'exec sleep infinity 3</srv/site/edited 4</srv/site/replaced'")
     run(SERVER, f"ip address add {IPV6}/64 dev eth0 nodad && systemd-run --unit echo socat UDP6-RECVFROM:7601,fork PIPE")
     run(0, "ip address add fd77::11/64 dev eth0 nodad")
     echoes()
@@ -240,17 +245,28 @@ def conflicts() -> None:
     with pings(IPV6) as times:
         leave(command)
         echoes()
-        run(SERVER, "cd /srv/site && echo home | tee both home >>/var/log/site.log")
+        run(SERVER, "cd /srv/site && echo home | tee both edited home >>/var/log/site.log && sed -i s/old/home/ replaced")
         in_twin("cd /srv/site && echo twin | tee both twin >>/var/log/site.log && rm gone")
         code, answer = try_pmigctl(SERVER, "reboot --recall")
-        assert code == 4 and codes(answer) == {"twin-conflict"} and "/srv/site/both" in str(answer), answer
+        assert code == 4 and codes(answer) == {"twin-conflict"} and "changed 2 of the files" in str(answer), answer
         is_answered(times)
-        assert pmigctl(SERVER, "reboot --recall --prefer twin")["set_aside"] == ["/srv/site/both.pmig-home"]
+        # In the cgroup of the plumbing, it is no work.
+        squat = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs; exec socat -u UDP6-RECV:7601 /dev/null"
+        with changed(SERVER, f"({squat}) &>/dev/null & until ss -Hlun sport 7601 | grep .; do :; done", "pkill -f UDP6-RECV:"):
+            code, answer = try_pmigctl(SERVER, "reboot --recall --prefer twin")
+            assert code == 1 and "runs on node3 again, since this host cannot restore echo.service" in str(answer), (answer, journals())
+        is_answered(times)
+        status = pmigctl(SERVER, "status")
+        assert status["twin_on"] == "node3" and not is_active(SERVER, REDIS), status
+        assert status["reboot"]["set_aside"] == ["/srv/site/both.pmig-home", "/srv/site/edited.pmig-home"], status
+        run(SERVER, "! pmigctl twin is-due")
+        assert len(pmigctl(SERVER, "reboot --recall")["kept"]) == 3, journals()
         is_answered(times)
         echoes()
-    found = run(SERVER, "cd /srv/site && grep . *; cat /var/log/site.log; rm -r /srv/site /var/log/site.log").split()
-    assert found == ["both:twin", "both.pmig-home:home", "home:home", "twin:twin", "old", "twin", "home"], found
-    assert main_pid(SERVER, REDIS) == pid
+    found = run(SERVER, f"cd /srv/site && grep . *; cat /var/log/site.log /proc/{main_pid(SERVER, 'reader')}/fd/4").split()
+    files = "both:twin both.pmig-home:home edited:old edited.pmig-home:home home:home replaced:home twin:twin"
+    assert found == [*files.split(), "old", "twin", "home", "old"], found
+    assert main_pid(SERVER, REDIS) == pid and not pmigctl(SERVER, "status")["drained"]
 
 
 def refusals() -> None:
@@ -320,12 +336,12 @@ def maintenance() -> None:
         settings = f'PMIG_DRAIN_TO=node3\nPMIG_DRAIN_RECALL=yes\nPMIG_DRAIN_OPTIONS="--system {run(SERVER, "cat /var/tmp/left")}"\n'
         write(SERVER, "/etc/default/pmig.more", settings)
         run(SERVER, "cat /etc/default/pmig.more >>/etc/default/pmig && systemctl enable --now pmig-drain")
-        write(SERVER, "/etc/systemd/system/pmig-recall.service.d/wait.conf", "[Unit]\nConditionPathExists=/run/may-return\n")
+        hold_return()
         reboot()
         is_answered(times)
         assert pmigctl(SERVER, "status").get("twin_on") == "node3", run(SERVER, "journalctl --boot -1 --unit 'pmig*' --lines 40")
-        run(SERVER, "touch /run/may-return && systemctl start pmig-recall")
-        run(SERVER, f"while test -e {AWAY} && ! systemctl --quiet is-failed pmig-recall; do sleep 1; done")
+        run(SERVER, "touch /run/may-return && systemctl start pmig-return")
+        assert await_return()["kept"] == [f"{REDIS}.service"], journals()
         is_answered(times)
     assert main_pid(SERVER, REDIS) == pid, journals()
 
@@ -411,6 +427,23 @@ def failures() -> None:
     assert code != 0 and "never come back" in text, text
 
 
+def waits() -> None:
+    """Prints the longest wait of a client of redis with 30 MiB, under `pmigctl reboot --via` and under `systemctl reboot`."""
+    prepare()
+    start_redis()
+    fill_redis(30)
+    command = f"{departure()} --keep-twin >/dev/null"
+
+    def through_twin() -> dict:
+        ask("reboot-by", SERVER, command)
+        return await_return()
+
+    for name, way in (("twin", through_twin), ("peer", partial(reboot_by, "systemctl reboot"))) * 2:
+        print(f"RESULT {name}: {longest_wait(way):.1f} s")
+        if name == "twin":
+            print(*journals(), sep="\n")
+
+
 if __name__ == "__main__":
     main(
         {
@@ -418,5 +451,5 @@ if __name__ == "__main__":
             "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
             "server": partial(reboots, [firewall, redis, podman, timer, tmux, temporary_file, outgoing]),
         }
-        | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, maintenance, resets, failures)}
+        | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, maintenance, resets, failures, waits)}
     )

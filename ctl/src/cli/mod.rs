@@ -599,16 +599,14 @@ pub(crate) struct DrainArgs {
     #[arg(long, requires = "system")]
     pub(crate) no_twin: bool,
     /// Do not give the twin this path (repeatable)
-    #[arg(
-        long,
-        value_name = "DIR",
-        requires = "system",
-        conflicts_with = "no_twin"
-    )]
+    #[arg(long, value_name = "DIR")]
     pub(crate) leave_dir: Vec<PathBuf>,
     /// Keep the twin's files on the spare, so that the next drain sends only what has changed
-    #[arg(long, requires = "system")]
+    #[arg(long)]
     pub(crate) keep_twin: bool,
+    /// The next boot brings the work back from a twin, without a recall
+    #[arg(long, hide = true, requires = "temporary")]
+    pub(crate) until_boot: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
     #[arg(long, value_name = "DIR", value_parser = parse_directory)]
     pub(crate) checkpoint: Option<PathBuf>,

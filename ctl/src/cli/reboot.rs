@@ -59,6 +59,9 @@ pub(crate) struct TwinArgs {
     /// Whose version to use of a file that both hosts have changed
     #[arg(long, value_name = "HOST", requires = "recall")]
     pub(crate) prefer: Option<Prefer>,
+    /// Start anew what this host cannot restore, instead of leaving all the work in the twin
+    #[arg(long, requires = "recall")]
+    pub(crate) force: bool,
     /// Start the work here from the data of its departure; only if the spare is lost
     #[arg(long, conflicts_with_all = ["via", "recall", "dry_run", "except", "kexec", "kernel"])]
     pub(crate) take_back: bool,
@@ -70,7 +73,7 @@ pub(crate) struct TwinArgs {
 /// The values of `--prefer`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Prefer {
-    /// This host's; the twin's is dropped
+    /// This host's; the twin's is kept beside it
     Home,
     /// The twin's; this host's is kept beside it
     Twin,

@@ -94,6 +94,8 @@ pub(super) fn run(
             return twin::drain(context, arguments, verbose);
         }
         eprintln!("pmigctl: this host's work is already saved or in its twin, so this drains only what is left");
+    } else if arguments.keep_twin || !arguments.leave_dir.is_empty() {
+        anyhow::bail!("--leave-dir and --keep-twin apply only to a twin, which --temporary --system uses for a whole host: leave them out");
     }
     let excepted_users: anyhow::Result<Vec<u32>> = arguments
         .except_user

@@ -51,6 +51,7 @@ pub(super) fn bring_back(context: &Context, arguments: &RebootArgs) -> anyhow::R
             Prefer::Twin => Side::Twin,
         }),
         takes_back: arguments.twin.take_back,
+        forces: arguments.twin.force,
         accepted: arguments.risks.accept.clone(),
     };
     // It reports a missing agent or missing privileges.
@@ -108,7 +109,7 @@ pub(super) fn drain(
             leave_dir: drain.leave_dir.clone(),
             keep_twin: drain.keep_twin,
             no_reboot: true,
-            is_drain: true,
+            is_drain: !drain.until_boot,
             ..TwinArgs::default()
         },
         at_shutdown: manager::is_shutting_down()?,

@@ -50,6 +50,7 @@ pub(super) fn run(
     let request = ReturnRequest {
         winner: None,
         takes_back: false,
+        forces: false,
         accepted: accepted.to_vec(),
     };
     let returned = (away.is_some() && !is_dry).then(|| twin::ask(context, request));

@@ -88,7 +88,7 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
 }
 
 /// Returns the calls of `pmigctl` in a reboot whose temporary drain leaves something.
-fn reboot(state: &Path) -> anyhow::Result<Vec<String>> {
+fn reboot(state: &Path, options: &str) -> anyhow::Result<Vec<String>> {
     const MOCKS: &str = r#"
         systemctl() { echo '1 reboot.target start waiting'; }
         pmigctl() {
@@ -114,6 +114,7 @@ fn reboot(state: &Path) -> anyhow::Result<Vec<String>> {
                 ("PMIG_STATE_DIR", "."),
                 ("PMIG_DRAIN_TO", "b"),
                 ("PMIG_DRAIN_RECALL", "yes"),
+                ("PMIG_DRAIN_OPTIONS", options),
             ])
             .output()?;
         assert!(output.status.success(), "{output:?}");
@@ -131,14 +132,36 @@ fn reboot(state: &Path) -> anyhow::Result<Vec<String>> {
 #[test]
 fn the_boot_ends_only_the_drain_of_the_shutdown() -> anyhow::Result<()> {
     let calls = [
-        "drain --temporary --to b",
+        "drain --temporary --until-boot --to b",
         "drain --sever --recallable --to b",
         "undrain",
         "undrain --recall",
     ];
-    assert_eq!(reboot(tempfile::tempdir()?.path())?, calls);
+    assert_eq!(reboot(tempfile::tempdir()?.path(), "")?, calls);
     let drained = tempfile::tempdir()?;
     fs::write(drained.path().join("maintenance"), "")?;
-    assert_eq!(reboot(drained.path())?, calls[..2]);
+    assert_eq!(
+        reboot(drained.path(), "")?,
+        ["drain --temporary --to b", calls[1]]
+    );
+    Ok(())
+}
+
+#[test]
+fn only_the_first_attempt_of_a_shutdown_gets_the_options_of_a_twin() -> anyhow::Result<()> {
+    let (state, options) = (
+        tempfile::tempdir()?,
+        "--leave-dir /a --system --keep-twin --leave-dir=/b",
+    );
+    fs::write(state.path().join("away.json"), "")?;
+    assert_eq!(
+        reboot(state.path(), options)?,
+        [
+            &format!("drain --temporary --until-boot --to b {options}"),
+            "drain --temporary --no-twin --to b --system",
+            "drain --sever --recallable --to b --system",
+            "undrain",
+        ]
+    );
     Ok(())
 }

@@ -79,7 +79,6 @@ pub struct FileSystems {
     /// The mount points whose contents the twin lacks. What it wrote there would end up beneath the server's mount.
     pub hidden: Vec<PathBuf>,
     /// The mount points in `/boot`. The twin has them as empty directories, since `ProtectSystem=` mounts over them.
-    #[serde(default)]
     pub of_boot: Vec<PathBuf>,
 }
 
@@ -123,7 +122,8 @@ impl FileSystems {
                 .filter(|(_, rest)| rest.contains("file"))
                 .map(|(path, _)| path.into()),
         );
-        excluded.extend(stored::entries(STATE.as_ref())?);
+        let state = stored::entries(STATE.as_ref())?.into_iter();
+        excluded.extend(state.filter(|entry| !entry.ends_with("reboot")));
         excluded.extend(["away.json", "twins"].map(|name| Path::new(STATE).join(name)));
         let kinds = procfs::read_to_string("/proc/filesystems")?;
         // The others have the prefix `nodev`.

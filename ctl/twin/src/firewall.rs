@@ -10,10 +10,10 @@ use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
+use std::env;
 use std::io;
 use std::io::Seek;
 use std::io::Write;
-use std::path::Path;
 use std::process::Command;
 
 /// A ruleset.
@@ -25,9 +25,15 @@ pub struct Firewall {
 
 impl Stored for Firewall {}
 
-/// Runs a command of `/usr/sbin`. A host that lacks it has no rules of its kind.
+/// Returns whether a directory of `PATH` has `program`.
+pub fn is_installed(program: &str) -> bool {
+    let path = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}
+
+/// Runs a command. A host that lacks it has no rules of its kind.
 fn dump(words: &[&str]) -> io::Result<String> {
-    match Path::new("/usr/sbin").join(words[0]).try_exists()? {
+    match is_installed(words[0]) {
         true => command::run(words),
         false => Ok(String::new()),
     }

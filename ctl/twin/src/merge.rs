@@ -40,26 +40,31 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 /// A smaller file is sent faster than it is copied and compared.
 const MIN_SEEDED_BYTES: u64 = 1 << 20;
+/// Packages replace their files there, also by older ones, and nothing writes to them.
+const OF_PACKAGES: [&str; 3] = ["/etc", "/opt", "/usr"];
 /// Those of daemons (Debian Policy 9.2.2).
 const SYSTEM_UIDS: Range<u32> = 1..1000;
-/// Ends the name under which the server's version of a conflicting path is kept.
-const SET_ASIDE: &str = ".pmig-home";
+/// End the names under which the losing version of a conflicting path is kept.
+const OF_HOME: &str = ".pmig-home";
+const OF_TWIN: &str = ".pmig-twin";
 
-/// Whose version of a conflicting path is used.
+/// Whose version of a conflicting path is used. The other is set aside next to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Side {
-    /// The server's. The twin's is dropped.
+    /// The server's.
     Home,
-    /// The twin's. The server's is set aside next to it.
+    /// The twin's.
     Twin,
 }
 
 /// Makes a path what it is in the twin.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     path: Vec<u8>,
     /// What the server may lose there. Anything else is set aside.
@@ -68,6 +73,17 @@ pub struct Step {
     is_directory: Option<bool>,
     /// For a log: the size of the twin's file, and the offset from which the server's lines follow that.
     appends: Option<(u64, u64)>,
+    /// Whether the twin's version has lost, and so gets another name.
+    has_lost: bool,
+}
+
+/// How the server has changed a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Edit {
+    /// It has removed it, or has given its name to another.
+    Replaced,
+    /// It has written to it, or has changed its attributes.
+    InPlace,
 }
 
 /// What a merge would do.
@@ -118,7 +134,7 @@ fn is_fence(path: &Path) -> bool {
 /// Gives the server's version of `path` another name in its directory, and returns that.
 pub fn set_aside(path: &Path) -> io::Result<OsString> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(SET_ASIDE);
+    name.push(OF_HOME);
     loop {
         match rustix::fs::renameat_with(
             CWD,
@@ -224,7 +240,7 @@ impl Merge {
     }
 
     /// Compares the sorted `changes` of the twin with the server, which has changed what has a ctime from `departed_ns` on.
-    /// The `winner` gets the `units` of an earlier plan whole. For the twin, `changes` must list all that is in them.
+    /// The `winner` gets the `units` of an earlier plan whole, so `changes` must list all that is in them.
     pub fn plan(
         &self,
         changes: &[Change],
@@ -232,8 +248,16 @@ impl Merge {
         (winner, units): (Option<Side>, &BTreeSet<Vec<u8>>),
     ) -> io::Result<Plan> {
         let (mut plan, mut skipped) = (Plan::default(), Vec::<&[u8]>::new());
-        for unit in units.iter().filter(|_| winner == Some(Side::Twin)) {
-            self.replace_whole(unit, changes, &mut plan.steps)?;
+        let mut losers = BTreeSet::<&[u8]>::new();
+        for unit in units {
+            match winner {
+                Some(Side::Twin) => self.replace_whole(unit, changes, &mut plan.steps)?,
+                _ if !unit.is_empty() => _ = losers.insert(unit),
+                _ => {
+                    let all = changes.iter().map(|change| &change.path[..]);
+                    losers.extend(all.filter(|path| !path.contains(&b'/')));
+                }
+            }
         }
         let mut directories = BTreeSet::<&Path>::new();
         for change @ Change { path, base, now } in changes {
@@ -246,7 +270,7 @@ impl Merge {
                 path: path.clone(),
                 replaced: home.map(|(own, _)| own),
                 is_directory: now.map(|now| now.is_directory()),
-                appends: None,
+                ..Step::default()
             };
             let has_parent = place.is_some()
                 || path_of(path)
@@ -296,15 +320,44 @@ impl Merge {
                 _ => {
                     plan.conflicts
                         .extend(winner.is_none().then(|| self.point.join(path_of(path))));
-                    skipped.push(path);
+                    // Of two directories, only the attributes conflict.
+                    let sides = [step.replaced, *now];
+                    if !sides
+                        .iter()
+                        .all(|own| own.is_some_and(|own| own.is_directory()))
+                    {
+                        skipped.push(path);
+                        losers.extend(winner.and(*now).map(|_| &path[..]));
+                    }
                     continue;
                 }
             }
             directories.extend((step.is_directory == Some(true)).then(|| path_of(path)));
             plan.steps.push(step);
         }
+        for path in losers {
+            plan.steps.push(Step {
+                path: self.with_parent(path, &directories)?.to_vec(),
+                is_directory: Some(false),
+                has_lost: true,
+                ..Step::default()
+            });
+        }
         plan.steps.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(plan)
+    }
+
+    /// Returns `path`, or else the outermost directory around it that the server lacks, and that is none of the `planned`.
+    fn with_parent<'a>(&self, path: &'a [u8], planned: &BTreeSet<&Path>) -> io::Result<&'a [u8]> {
+        for (end, _) in path.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
+            let above = Attributes::at(Place::find(&self.tree, &path[..end])?.as_ref())?;
+            if !above.is_some_and(|(own, _)| own.is_directory())
+                && !planned.contains(path_of(&path[..end]))
+            {
+                return Ok(&path[..end]);
+            }
+        }
+        Ok(path)
     }
 
     /// Returns the outermost directory of a system account around `path`. If `is_of_daemon`, one that the server has removed counts.
@@ -375,9 +428,8 @@ impl Merge {
         let Some(directory) = directory else {
             steps.push(Step {
                 path: path.to_vec(),
-                replaced: None,
                 is_directory: present().any(|own| own == path_of(path)).then_some(false),
-                appends: None,
+                ..Step::default()
             });
             return Ok(());
         };
@@ -391,14 +443,31 @@ impl Merge {
         })
     }
 
-    /// Returns whether the server has changed the `path` that was `base` at the departure.
-    pub fn has_changed(
+    /// Returns what the server has done with the file at `path`, which was `base` at the departure. A log only gets its lines.
+    pub fn edit_of(
         &self,
         Change { path, base, .. }: &Change,
         departed_ns: i64,
-    ) -> io::Result<bool> {
-        let home = Attributes::at(Place::find(&self.tree, path)?.as_ref())?;
-        Ok(!is_as_departed(home, *base, departed_ns))
+    ) -> io::Result<Option<Edit>> {
+        let (place, whole) = (
+            Place::find(&self.tree, path)?,
+            self.point.join(path_of(path)),
+        );
+        if is_as_departed(Attributes::at(place.as_ref())?, *base, departed_ns) {
+            return Ok(None);
+        }
+        let inode = place.map(|place| fs::symlink_metadata(&place.path).unless_gone());
+        let Some(inode) = inode.transpose()?.flatten() else {
+            return Ok(Some(Edit::Replaced));
+        };
+        let departure = UNIX_EPOCH + Duration::from_nanos(departed_ns.unsigned_abs());
+        let is_new = inode.created().is_ok_and(|birth| birth >= departure)
+            || OF_PACKAGES.iter().any(|top| whole.starts_with(top));
+        Ok((!is_log(&whole)).then_some(if is_new {
+            Edit::Replaced
+        } else {
+            Edit::InPlace
+        }))
     }
 
     /// Returns whether `changes` delete all that the server has below the directory of `change`.
@@ -461,14 +530,23 @@ impl Merge {
                     .ok_or(io::ErrorKind::InvalidInput)?;
                 let parent = Step {
                     path: parent.as_os_str().as_encoded_bytes().to_vec(),
-                    replaced: None,
                     is_directory: Some(true),
-                    appends: None,
+                    ..Step::default()
                 };
                 self.take(staged, &parent, set_aside)?;
                 return self.take(staged, step, set_aside);
             }
         };
+        if step.has_lost {
+            let mut to = to;
+            to.path.as_mut_os_string().push(OF_TWIN);
+            while Attributes::at(Some(&to))?.is_some() {
+                to.path.as_mut_os_string().push("~");
+            }
+            let name = to.path.file_name().unwrap_or_default();
+            set_aside.push(self.point.join(path_of(&step.path)).with_file_name(name));
+            return from.move_to(&to);
+        }
         let home = Attributes::at(Some(&to))?.map(|(own, _)| own);
         if step.is_directory == Some(true) {
             if !home.is_some_and(|own| own.is_directory()) {

@@ -10,7 +10,6 @@ use pmig_sys::xattr;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::collections::HashSet;
 use std::fs;
 use std::fs::File;
 use std::fs::Metadata;
@@ -194,19 +193,18 @@ impl Snapshot {
         self.0.into_iter().map(|(path, _)| path.into())
     }
 
-    /// Returns those of its files in the tree at `root` that are unchanged and have one of `inodes`, and the `copies` of such files.
+    /// Returns those of its files in the tree at `root` that are unchanged and whose inode `is_wanted`, and the `copies` of such files.
     pub(crate) fn unchanged(
         &self,
         root: &File,
-        inodes: &HashSet<u64>,
+        is_wanted: impl Fn(u64) -> bool,
         copies: &BTreeSet<Vec<u8>>,
     ) -> io::Result<Vec<Change>> {
         let mut found = Vec::new();
         for (path, base) in self.0.iter().filter(|(_, base)| base.attributes.is_file()) {
             let is_copy = copies.contains(&**path);
             let is_same = |now: Entry| now == *base || is_copy && now.attributes == base.attributes;
-            if (is_copy || inodes.contains(&base.version.0))
-                && Entry::at(root, path)?.is_some_and(is_same)
+            if (is_copy || is_wanted(base.version.0)) && Entry::at(root, path)?.is_some_and(is_same)
             {
                 found.push(Change {
                     path: path.to_vec(),

@@ -8,6 +8,7 @@ use crate::frames;
 use crate::frames::Content;
 use crate::frames::Frame;
 use crate::host_ports::HostPorts;
+use crate::merge::Edit;
 use crate::merge::Merge;
 use crate::merge::Side;
 use crate::paths::Place;
@@ -246,13 +247,16 @@ proptest! {
         }
         let merged = list(trip.home.path())?;
         let is_directory = |entry: Option<&(u32, String)>| entry.is_some_and(|(mode, _)| mode & libc::S_IFMT == libc::S_IFDIR);
+        let are_directories = |path: &PathBuf| is_directory(home.get(path)) && is_directory(twin.get(path));
         for path in BTreeSet::from_iter([&base, &home, &twin, &merged].into_iter().flat_map(Listing::keys)) {
             let [base, home, twin, result] = [&base, &home, &twin, &merged].map(|listing| listing.get(path));
-            let is_contested = conflicts.iter().any(|conflict| path.starts_with(conflict));
-            if path.to_string_lossy().contains(".pmig-home") {
-                prop_assert!(!conflicts.is_empty() && winner == Side::Twin, "{path:?}");
+            let is_contested = conflicts.iter().any(|conflict| conflict == path || path.starts_with(conflict) && !are_directories(conflict));
+            if path.to_string_lossy().contains(".pmig-") {
+                let is_of_home = path.to_string_lossy().contains(".pmig-home");
+                prop_assert!(!conflicts.is_empty() && is_of_home == (winner == Side::Twin), "{path:?}");
             } else if is_contested && winner == Side::Home {
                 prop_assert_eq!(result, home, "{:?}", path);
+                prop_assert!(twin == base || is_directory(twin) || twin.is_none_or(|own| merged.values().any(|other| other == own)), "{path:?}");
             } else if is_contested || conflicts.iter().any(|conflict| conflict.starts_with(path)) {
                 // What the server has written is at least set aside.
                 prop_assert!(home == base || is_directory(home) || home.is_none_or(|own| merged.values().any(|other| other == own)), "{path:?}");
@@ -345,11 +349,18 @@ fn a_conflict_is_decided_for_the_whole_directory_of_a_daemon() -> io::Result<()>
             "home,,home,home,old,"
         };
         assert_eq!(contents(&home), expected, "{winner:?} {top}");
-        if (winner, top) == (Side::Twin, "db") {
-            assert_eq!(
+        let aside = |name: &str| fs::read_to_string(trip.home.path().join(name));
+        match (winner, top) {
+            (Side::Twin, "db") => assert_eq!(
                 contents(&home.with_extension("pmig-home")),
                 "home,,home,home,old,"
-            );
+            ),
+            (Side::Home, "db") => assert_eq!(
+                contents(&home.with_extension("pmig-twin")),
+                "twin,old,old,,twin,twin"
+            ),
+            (Side::Twin, _) => assert_eq!(aside("new.pmig-home")?, "home"),
+            (Side::Home, _) => assert_eq!(aside("late.pmig-twin")?, "twin"),
         }
     }
     Ok(())
@@ -388,6 +399,37 @@ fn a_daemons_directory_comes_back_whole_around_what_the_twin_has_not_got() -> io
             .map(|path| fs::read_to_string(home.join("db").join(path)).unwrap_or_default());
         assert_eq!(found, [if is_removed { "" } else { "left" }, "twin", "old"]);
     }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_replaced_file_is_told_from_one_that_is_written() -> io::Result<()> {
+    let names = ["kept", "removed", "replaced", "written"];
+    let trip = Trip::new("/srv", |home| {
+        names
+            .iter()
+            .for_each(|name| fs::write(home.join(name), "old").expect("a file"))
+    })?;
+    let [_, removed, replaced, written] = names.map(|name| trip.home.path().join(name));
+    fs::remove_file(&removed)?;
+    fs::write(&removed, "new")?;
+    fs::rename(removed, replaced)?;
+    fs::write(written, "new")?;
+    let root = File::open(&trip.twin)?;
+    let in_use = trip.base.unchanged(&root, |_| true, &BTreeSet::new())?;
+    let edits = in_use
+        .iter()
+        .map(|file| trip.merge.edit_of(file, trip.departed_ns));
+    assert_eq!(
+        edits.collect::<io::Result<Vec<_>>>()?,
+        [
+            None,
+            Some(Edit::Replaced),
+            Some(Edit::Replaced),
+            Some(Edit::InPlace)
+        ]
+    );
     Ok(())
 }
 

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Lets the work keep the programs and libraries that its server has upgraded meanwhile.
+//! Settles the files that the work has in use, and that only its server has changed meanwhile. A restore would not accept them.
 //!
-//! A checkpoint contains the files that are deleted, and only names the others. So the twin's are replaced by copies before the save.
-//! To its processes that looks like the upgrade.
+//! The work keeps what it only reads and the server has replaced, as after any upgrade. A checkpoint contains the files that are
+//! deleted, and only names the others, so the twin's are replaced by copies before the save. Any other becomes a conflict.
 
 use crate::file_systems::FileSystems;
 use crate::paths::Place;
 use crate::snapshot::Change;
 use crate::store::Twin;
-use pmig_host::paths::path_of;
 use pmig_sys::file::status_of_cached;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
@@ -16,58 +15,56 @@ use pmig_sys::procfs::maps;
 use pmig_sys::procfs::tasks;
 use rustix::fs::Mode;
 use rustix::fs::OFlags;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::fs;
 use std::fs::File;
+use std::fs::FileTimes;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::time::SystemTime;
 
-/// Packages replace their files there, and nothing writes to them.
-const OF_PACKAGES: [&str; 3] = ["/etc", "/opt", "/usr"];
-
-/// Returns the numbers of the inodes that this host's processes have open or mapped, but for those that any may write. A number of
-/// another file system costs at most a copy.
-fn read_inodes() -> io::Result<HashSet<u64>> {
-    let (mut read, mut written) = (HashSet::new(), HashSet::new());
+/// Returns whether a process of this host may write to it, for each device and inode number that one has open or mapped.
+fn inodes_in_use() -> io::Result<HashMap<(u64, u64), bool>> {
+    let mut all = HashMap::new();
     for pid in tasks::processes()? {
         let pid = pid?;
         let text = maps::read(pid).unless_gone()?.unwrap_or_default();
         let mapped = maps::parse(&text).filter(|mapping| mapping.has_file);
         let mapped = mapped.map(|mapping| procfs::path::map_files(pid, mapping.range).into());
         for link in tasks::fd_links(pid)?.into_iter().chain(mapped) {
-            // The mode of the link is the access mode of its file. No server of a file system is asked.
-            let open = || rustix::fs::open(&link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+            // No server of a file system is asked. What fails nonetheless is on none that is local.
+            let status = || {
+                let file = rustix::fs::open(&link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+                status_of_cached(file.as_fd())
+            };
             if let Some(access) = fs::symlink_metadata(&link).unless_unreadable()?
-                && let Ok(file) = open()
-                    .map_err(io::Error::from)
-                    .and_then(|file| status_of_cached(file.as_fd()))
+                && let Some(file) = status().unless_unreadable()?
             {
-                let all = if access.mode() & libc::S_IWUSR == 0 {
-                    &mut read
-                } else {
-                    &mut written
-                };
-                all.insert((file.device, file.inode));
+                // The mode of the link is the access mode of its file.
+                *all.entry((file.device, file.inode)).or_default() |=
+                    access.mode() & libc::S_IWUSR != 0;
             }
         }
     }
-    Ok(read.difference(&written).map(|(_, inode)| *inode).collect())
+    Ok(all)
 }
 
 impl Twin {
-    /// Lists for each writable tree the files of packages that are in use, and as they were at the departure.
-    pub fn files_in_use(&self, all: &FileSystems) -> io::Result<Vec<Vec<Change>>> {
-        let (inodes, base, mut found) = (read_inodes()?, self.base()?, Vec::new());
+    /// Lists for each writable tree the files that are as at the departure, and that are in use: only for reading, and for writing.
+    pub fn files_in_use(&self, all: &FileSystems) -> io::Result<[Vec<Vec<Change>>; 2]> {
+        let (in_use, base) = (inodes_in_use()?, self.base()?);
+        let [mut read, mut written] = [Vec::new(), Vec::new()];
         for ((tree, own), copies) in all.writable().zip(&base).zip(self.copies(base.len())?) {
-            let mut files = own.unchanged(&File::open(self.root_of(tree))?, &inodes, &copies)?;
-            files.retain(|file| {
-                let path = tree.point.join(path_of(&file.path));
-                OF_PACKAGES.iter().any(|top| path.starts_with(top))
-            });
-            found.push(files);
+            let root = File::open(self.root_of(tree))?;
+            let device = status_of_cached(root.as_fd())?.device;
+            let is_written = |inode| in_use.get(&(device, inode)).copied();
+            read.push(own.unchanged(&root, |inode| is_written(inode) == Some(false), &copies)?);
+            let none = BTreeSet::new();
+            written.push(own.unchanged(&root, |inode| is_written(inode) == Some(true), &none)?);
         }
-        Ok(found)
+        Ok([read, written])
     }
 
     /// Replaces some of those by copies, which do not count as changes.
@@ -77,14 +74,29 @@ impl Twin {
             copies.extend(files.iter().map(|file| file.path.clone()));
         }
         self.record_copies(&copies)?;
-        let missing = || io::Error::from(io::ErrorKind::NotFound);
-        let spare = Place::find(File::open(self.directory())?, b"copy")?.ok_or_else(missing)?;
+        let spare = Place::find(File::open(self.directory())?, b"copy")?;
+        let spare = spare.ok_or(io::ErrorKind::NotFound)?;
+        self.with_each(all, files, |place| place.renew(&spare))
+    }
+
+    /// Lets some of those count as changed, by a new ctime.
+    pub fn touch(&self, all: &FileSystems, files: &[Vec<Change>]) -> io::Result<()> {
+        let times = FileTimes::new().set_accessed(SystemTime::now());
+        self.with_each(all, files, |place| {
+            place.open(OFlags::RDONLY)?.set_times(times)
+        })
+    }
+
+    fn with_each(
+        &self,
+        all: &FileSystems,
+        files: &[Vec<Change>],
+        change: impl Fn(Place) -> io::Result<()>,
+    ) -> io::Result<()> {
         for (tree, files) in all.writable().zip(files) {
             let root = File::open(self.root_of(tree))?;
             for Change { path, .. } in files {
-                Place::find(&root, path)?
-                    .ok_or_else(missing)?
-                    .renew(&spare)?;
+                change(Place::find(&root, path)?.ok_or(io::ErrorKind::NotFound)?)?;
             }
         }
         Ok(())

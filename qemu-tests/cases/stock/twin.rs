@@ -28,6 +28,7 @@ pub(super) fn cases() -> Vec<Case> {
             "whole",
         )
         .census_guest()
+        .needs(Need::Optimized)
         .memory_mib(2048)
         .timeout(5400),
         case(
@@ -35,7 +36,7 @@ pub(super) fn cases() -> Vec<Case> {
             "no_module",
         ),
         case(
-            "twin_comes_back_with_both_sides_changes: a conflict stops it",
+            "twin_comes_back_with_both_sides_changes: a conflict stops it, and so does a failed restore",
             "conflicts",
         ),
         case(
@@ -60,5 +61,11 @@ pub(super) fn cases() -> Vec<Case> {
             "twin_has_one_owner: through resets of either host, and a lost spare",
             "failures",
         ),
+        case(
+            "twin_waits: the longest wait of a client, beside that of systemctl reboot",
+            "waits",
+        )
+        .needs(Need::Optimized)
+        .thorough(),
     ]
 }

@@ -54,6 +54,8 @@ pub struct ReturnRequest {
     pub winner: Option<Side>,
     /// Whether the work starts anew if the spare cannot be reached.
     pub takes_back: bool,
+    /// Whether what this host cannot restore starts anew, instead of all going on in the twin.
+    pub forces: bool,
     /// The codes of the accepted risks.
     pub accepted: Vec<String>,
 }

@@ -3,6 +3,10 @@
 //! The server's record that its work is in a twin, and what keeps the server out of the twin's way meanwhile.
 
 use crate::reboot::record::mapped;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::address::DEFAULT_PORT;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence::Fence;
@@ -27,6 +31,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
@@ -68,11 +73,12 @@ pub struct Away {
     /// The units besides the saved work that must not run on both hosts: timers, sockets and container engines.
     pub(super) paused: Vec<String>,
     /// Where this host's own programs have reached the work.
-    #[serde(default)]
     pub(super) listeners: Vec<Port>,
     pub(super) accepted: Vec<String>,
+    /// The paths that the twin does not get.
+    pub(super) left: Vec<PathBuf>,
     pub(super) keeps_twin: bool,
-    #[serde(default)]
+    /// Whether the work stays away until a recall, and not only until the next boot.
     pub(super) is_drain: bool,
     /// Whether the twin has said that it runs the work.
     pub(super) has_arrived: bool,
@@ -108,6 +114,19 @@ impl Away {
                 .saturating_sub(departure)
                 .as_secs(),
         )
+    }
+
+    pub(super) fn peer(&self) -> Result<PeerAddress, Failure> {
+        PeerAddress::parse(&self.address, DEFAULT_PORT)
+            .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))
+    }
+
+    /// Opens the trees that the twin can have written.
+    pub(super) fn merges(&self) -> io::Result<Vec<Merge>> {
+        let all = &self.server.file_systems;
+        all.writable()
+            .map(|tree| Ok(Merge::of_marked(tree, self.trip)?.within(all)))
+            .collect()
     }
 
     pub(super) fn advance(&mut self, stage: Stage) -> io::Result<()> {

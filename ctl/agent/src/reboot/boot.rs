@@ -16,6 +16,7 @@ use crate::reboot::record::Record;
 use crate::reboot::record::COMMITTED;
 use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::TRIED;
+use crate::reboot::trial;
 use nix::unistd::sethostname;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::manager::Manager;
@@ -60,6 +61,7 @@ pub(super) fn guard(commit: &Commit) -> io::Result<()> {
 
 /// Lifts the guard and the fences. Without the module there is no guard.
 pub(super) fn release(record: &Record) -> io::Result<()> {
+    trial::set(false)?;
     let lifted = match Path::new("/sys/module/pmig").try_exists()? {
         _ if inside::is_twin() => inside::set_gate(Gate::Open),
         true => Netlink
@@ -348,11 +350,16 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     }
     let tell_spare =
         |outcome: &Outcome| outcome.store(&inside::path(inside::OUTCOME), Durability::Volatile);
-    if inside::is_on_trial()? {
+    if trial::is_on()? {
         for lost in &mut outcome.lost {
-            lost.not_started = Some("the server restores it instead".to_owned());
+            lost.not_started = Some("the other host restores it instead".to_owned());
         }
-        return tell_spare(&outcome).map(|()| Some(outcome));
+        record::rename(TRIED, COMMITTED).unless_gone()?;
+        let told = match inside::is_twin() {
+            true => tell_spare(&outcome),
+            false => outcome.write(),
+        };
+        return told.map(|()| Some(outcome));
     }
     // No later boot may restore what starts now, and a full disk may be what it lacks.
     let checkpoints = record.members.iter().filter(|member| !member.is_job());

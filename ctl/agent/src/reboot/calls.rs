@@ -9,7 +9,9 @@
 //! | `Copy` | `Home`: saves the work, and can restore it by itself | `Copy`: never boots these files |
 //! | `Start` | `Away`: restores nothing without the spare's word | `Owner`; then `Declined`, unless any of the work has run |
 //! | `Fetch` | `Staged`: has all changes on disk, and has applied none | `Owner`: restarts the twin after any failure |
-//! | its end | `Back`, once it has heard of `Returned` | `Returned`: never boots the twin again |
+//! | its end | `Back`, once it has heard of `Returned` | `Returned`: never boots these files again |
+//!
+//! Each side first restores the work on trial. If the server cannot restore all, none has run, and it begins again with `Copy`.
 
 use crate::agent::Agent;
 use crate::peer;
@@ -47,8 +49,8 @@ pub(super) enum Call {
     Check(Server, Vec<(u32, Option<String>)>),
     /// Times the link (to the bytes that follow, nothing).
     Probe,
-    /// Replicates the server, whose agent has this port (to the bytes of its AppArmor policy, nothing; the rounds; and to a last
-    /// message, nothing once all is durable).
+    /// Replicates the server, whose agent has this port (to the bytes of its AppArmor policy, or none to keep the last, nothing; the
+    /// rounds; and to a last message, nothing once all is durable).
     Copy(MigrationId, Server, u16),
     /// Hands the work over ([`Fate`]).
     Start(MigrationId, Server),
@@ -56,7 +58,8 @@ pub(super) enum Call {
     Settle(MigrationId),
     /// What the twin has changed so far (a list).
     Changes(MigrationId),
-    /// Keeps what the server has [upgraded](pmig_twin::upgrades) (a list of the files in use; to a list of those, nothing).
+    /// Settles the [files in use](pmig_twin::upgrades) (lists of those that are read and written; to lists of those to detach and to
+    /// touch, nothing).
     Detach(MigrationId),
     /// Takes the work back to a host with these facts and accepted risks, and with all of these paths of each tree (whether the twin
     /// has gone down; the rounds; the final list; and to one more message, nothing once the server is the owner).

@@ -56,6 +56,7 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use pmig_twin::apparmor::Policy;
+use pmig_twin::file_systems::FileSystems;
 use pmig_twin::file_systems::Tree;
 use pmig_twin::file_systems::STATE;
 use pmig_twin::host_ports::HostPorts;
@@ -63,6 +64,7 @@ use pmig_twin::merge::Merge;
 use pmig_twin::store::Server;
 use std::fs;
 use std::io;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,13 +95,8 @@ pub(super) fn run(
         false => Policy::default().to_bytes(),
     };
     let (trip, address) = (Group::new(Vec::new()).new_id()?, address_of(via)?);
-    let mut connection = calls::open(
-        agent,
-        &address,
-        &Call::Copy(trip, own.server.clone(), agent.port()),
-    )?;
-    calls::send_bytes(connection.as_mut(), &policy.map_err(failed)?)?;
-    calls::receive::<()>(connection.as_mut())?;
+    let call = Call::Copy(trip, own.server.clone(), agent.port());
+    let mut connection = begin_copy(agent, &address, &call, &policy.map_err(failed)?)?;
     let mut away = Away {
         trip,
         spare: via.spare.clone(),
@@ -114,17 +111,18 @@ pub(super) fn run(
         paused: Vec::new(),
         listeners: Vec::new(),
         accepted: request.accepted.clone(),
+        left: via.left.clone(),
         keeps_twin: via.keeps_twin,
         is_drain: via.is_drain,
         has_arrived: false,
         has_restarted: false,
     };
+    let open_files = || open_files::of_running(&processes(request).map_err(io::Error::other)?);
     let copied = copy(
-        agent,
-        (request, via, &own.policy),
-        &mut away,
-        connection.as_mut(),
+        (&mut away, connection.as_mut()),
+        open_files,
         (cancel, observer),
+        |away| save_work(agent, (request, via, &own.policy), away, (cancel, observer)),
     );
     drop(connection);
     match copied.and_then(|()| hand_over(agent, &mut away)) {
@@ -151,7 +149,7 @@ pub(super) fn run(
         }
         Err(failure) if Away::read().map_err(failed)?.is_none() => Err(failure),
         Err(failure) => {
-            let outcome = recall::resume(agent, &away, false)?;
+            let outcome = recall::resume(agent, &away)?;
             let text = format!("{failure}; the work is on this host again. {outcome}");
             Err(Failure {
                 message: text.trim_end().to_owned(),
@@ -162,13 +160,80 @@ pub(super) fn run(
     }
 }
 
-/// Gives the spare all files, with the saved work among them.
-fn copy(
+/// Gives the work back to the twin that this host has fetched, and cannot restore for the reason in `declined`. It stays there until
+/// a recall. If the twin does not take it either, this host restores what it can.
+pub(super) fn repeat(
     agent: &Agent,
-    (request, via, policy): (&RebootRequest, &Via, &Policy),
-    away: &mut Away,
-    connection: &mut dyn Connection,
+    mut away: Away,
+    declined: Outcome,
+    observer: Observer<'_>,
+) -> Result<(), Failure> {
+    (away.is_drain, away.has_arrived) = (true, false);
+    let mut leave = || {
+        (away.server.file_systems, _) = FileSystems::of_host(&away.left).map_err(failed)?;
+        let call = Call::Copy(away.trip, away.server.clone(), agent.port());
+        let mut connection = begin_copy(agent, &away.peer()?, &call, &[])?;
+        let stand_back = |away: &mut Away| stop_paused(away, false).and_then(|()| keep_ports(away));
+        // An interruption would restart the work.
+        copy(
+            (&mut away, connection.as_mut()),
+            || Ok(Vec::new()),
+            (&Cancel::new(), observer),
+            |away| stand_back(away).map_err(failed),
+        )?;
+        drop(connection);
+        hand_over(agent, &mut away)
+    };
+    let (left, cause, set_aside) = (leave(), declined.first_cause(), declined.set_aside);
+    let mut outcome = match left {
+        Ok(outcome) => outcome,
+        Err(failure) if away.stage != Stage::Home => {
+            fence::queue_start(RETURN_UNIT).map_err(failed)?;
+            return Err(failure.owned_by(Owner::Unknown));
+        }
+        Err(failure) => {
+            tracing::error!(%failure, "the twin does not take the work again");
+            let outcome = recall::resume(agent, &away)?;
+            return Outcome {
+                set_aside,
+                ..outcome
+            }
+            .publish()
+            .map_err(failed);
+        }
+    };
+    let text = format!(
+        "the work runs on {} again, since this host cannot restore {cause}. Mend that and run `pmigctl reboot --recall`, or add \
+         --force to start anew what fails",
+        away.spare
+    );
+    outcome.add_fault(format!("The way back has failed: {text}."));
+    Outcome {
+        set_aside,
+        ..outcome
+    }
+    .publish()
+    .map_err(failed)?;
+    Err(Failure::new(FailureCode::RestoreFailed, text))
+}
+
+fn begin_copy(
+    agent: &Agent,
+    spare: &PeerAddress,
+    call: &Call,
+    policy: &[u8],
+) -> Result<Box<dyn Connection>, Failure> {
+    let mut connection = calls::open(agent, spare, call)?;
+    calls::send_bytes(connection.as_mut(), policy)?;
+    calls::receive::<()>(connection.as_mut()).map(|()| connection)
+}
+
+/// Gives the spare all files, with the work among them that `save` has saved and stopped.
+fn copy(
+    (away, connection): (&mut Away, &mut dyn Connection),
+    open_files: impl Fn() -> io::Result<Vec<PathBuf>> + Sync,
     (cancel, observer): (&Cancel, Observer<'_>),
+    save: impl FnOnce(&mut Away) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let trees = away.server.file_systems.trees.iter();
     let sources = trees
@@ -186,48 +251,17 @@ fn copy(
     // Comparing them all would take the CPU from the save. Each that was written is reported when the work ends.
     let open_files = |_: &mut Sender<'_>, is_saving| match is_saving {
         true => Ok(Vec::new()),
-        false => open_files::of_running(&processes(request).map_err(io::Error::other)?),
+        false => open_files(),
     };
-    let before = rounds::around(
+    rounds::around(
         (&mut sender, &control),
         open_files,
         (cancel, observer),
         || {
             drop(guard);
-            // The copy may have taken hours.
-            let mut now = Description::of_host(via).map_err(failed)?;
-            let file_systems = away.server.file_systems.clone();
-            if now.server.file_systems.mounts != file_systems.mounts || now.policy != *policy {
-                return Err(Failure::new(
-                    FailureCode::Busy,
-                    "this host's mounts or AppArmor profiles have changed during the copy: try again",
-                ));
-            }
-            let work = (agent.options.list_work)(request).map_err(failed)?;
-            let current = RebootRequest {
-                work,
-                ..request.clone()
-            };
-            check(agent, &current, via, &mut now)?;
-            away.server = Server {
-                file_systems,
-                ..now.server
-            };
-            away.listeners = local_clients::listeners().map_err(failed)?;
-            away.paused = now.paused;
-            away.advance(Stage::Home).map_err(failed)?;
-            let before = running_work().map_err(failed)?;
-            save::run_current(
-                agent,
-                (request, Ending::Stay),
-                |_| Ok(RebootPlan::default()),
-                cancel,
-                observer,
-            )
-            .map(|()| before)
+            save(away)
         },
     )?;
-    stand_back(away, &before, request.ending == Some(Ending::Shutdown)).map_err(failed)?;
     away.departed_ns = realtime_ns();
     let round = sender.final_round().map_err(replication_failure)?;
     tracing::info!(?round, "the twin's files");
@@ -237,11 +271,70 @@ fn copy(
     calls::receive(connection)
 }
 
+/// Saves the work as it is now, since the copy may have taken hours, and stops the rest of it.
+fn save_work(
+    agent: &Agent,
+    (request, via, policy): (&RebootRequest, &Via, &Policy),
+    away: &mut Away,
+    (cancel, observer): (&Cancel, Observer<'_>),
+) -> Result<(), Failure> {
+    let mut now = Description::of_host(via).map_err(failed)?;
+    let file_systems = away.server.file_systems.clone();
+    if now.server.file_systems.mounts != file_systems.mounts || now.policy != *policy {
+        return Err(Failure::new(
+            FailureCode::Busy,
+            "this host's mounts or AppArmor profiles have changed during the copy: try again",
+        ));
+    }
+    let work = (agent.options.list_work)(request).map_err(failed)?;
+    let current = RebootRequest {
+        work,
+        ..request.clone()
+    };
+    check(agent, &current, via, &mut now)?;
+    away.server = Server {
+        file_systems,
+        ..now.server
+    };
+    away.listeners = local_clients::listeners().map_err(failed)?;
+    away.paused = now.paused;
+    away.advance(Stage::Home).map_err(failed)?;
+    let before = running_work().map_err(failed)?;
+    let unchecked = |_: &_| Ok(RebootPlan::default());
+    save::run_current(agent, (request, Ending::Stay), unchecked, cancel, observer)?;
+    stand_back(away, &before, request.ending == Some(Ending::Shutdown)).map_err(failed)
+}
+
+fn read_commit() -> io::Result<Commit> {
+    let commit = Commit::load(&record::path(COMMITTED))?;
+    commit.ok_or_else(|| io::Error::other("this host has no work: reboot it without --via"))
+}
+
+fn stop_paused(away: &Away, is_shutdown: bool) -> io::Result<()> {
+    if !away.paused.is_empty() {
+        let mut stop = Command::new("systemctl");
+        stop.args(is_shutdown.then_some("--job-mode=ignore-dependencies"));
+        command::run_within(
+            stop.args(["stop", "--"]).args(&away.paused),
+            "systemctl stop",
+            command::LONG,
+        )?;
+    }
+    Ok(())
+}
+
+/// Records the ports that this host keeps besides the saved work.
+fn keep_ports(away: &mut Away) -> io::Result<()> {
+    let ports = read_commit()?.ports;
+    let of_work = ports.iter().flat_map(|(_, ports)| ports.numbers());
+    away.server.ports = HostPorts::of_host(&of_work.collect())?;
+    Ok(())
+}
+
 /// Stops what is left of the saved work on this host, and leaves its ports to the twin. The services `before` ran when the save began.
 fn stand_back(away: &mut Away, before: &[String], is_shutdown: bool) -> io::Result<()> {
-    let missing = || io::Error::other("this host has no work: reboot it without --via");
-    let members = Record::read()?.ok_or_else(missing)?.members;
-    let commit = Commit::load(&record::path(COMMITTED))?.ok_or_else(missing)?;
+    let commit = read_commit()?;
+    let members = Record::read()?.ok_or(io::ErrorKind::NotFound)?.members;
     // A store to a mapping is reported when that ends.
     let has_exited = |pid: &u32| {
         let threads = fs::read_dir(procfs::path::threads(*pid)).unless_gone();
@@ -256,15 +349,7 @@ fn stand_back(away: &mut Away, before: &[String], is_shutdown: bool) -> io::Resu
     }) {
         return Err(io::Error::other("a saved process does not end"));
     }
-    if !away.paused.is_empty() {
-        let mut stop = Command::new("systemctl");
-        stop.args(is_shutdown.then_some("--job-mode=ignore-dependencies"));
-        command::run_within(
-            stop.args(["stop", "--"]).args(&away.paused),
-            "systemctl stop",
-            command::LONG,
-        )?;
-    }
+    stop_paused(away, is_shutdown)?;
     let is_saved = |unit: &String| members.iter().flat_map(Kept::units).any(|own| own == unit);
     let mut late = running_work()?.into_iter();
     if let Some(unit) = late.find(|unit| !before.contains(unit) && !is_saved(unit)) {
@@ -282,14 +367,7 @@ fn stand_back(away: &mut Away, before: &[String], is_shutdown: bool) -> io::Resu
     let left = local_clients::listeners()?;
     let stays = |port: &Port| left.iter().any(|own| own.subject() == port.subject());
     away.listeners.retain(|port| !stays(port));
-    away.server.ports = HostPorts::of_host(
-        &commit
-            .ports
-            .iter()
-            .flat_map(|(_, ports)| ports.numbers())
-            .collect(),
-    )?;
-    Ok(())
+    keep_ports(away)
 }
 
 /// Passes the point from which only the spare can say where the work is. A declined one leaves `away` at [`Stage::Home`].
@@ -314,7 +392,7 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
     begin().map_err(failed)?;
     match calls::ask(
         agent,
-        &recall::address_of(away)?,
+        &away.peer()?,
         &Call::Start(away.trip, away.server.clone()),
     )? {
         Fate::InTwin(outcome) => {

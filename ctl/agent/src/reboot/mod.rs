@@ -14,6 +14,7 @@ pub mod outcome;
 
 mod members;
 pub mod record;
+mod trial;
 
 pub mod away;
 mod calls;
@@ -23,11 +24,13 @@ pub mod boot;
 mod local_clients;
 mod rounds;
 
-pub(crate) mod recall;
+mod fetch;
+
 pub(crate) mod resume;
 pub mod save;
 pub(crate) mod spare;
 
+pub(crate) mod recall;
 mod twin_plan;
 
 mod departure;

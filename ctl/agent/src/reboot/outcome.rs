@@ -87,8 +87,7 @@ pub struct Outcome {
     pub faults: Vec<String>,
     /// The directory that has the archives of those, and the checkpoints of lost jobs.
     pub remains: Option<PathBuf>,
-    /// This host's versions of the files that a twin's have replaced.
-    #[serde(default)]
+    /// The versions that are not used of what both a server and its twin have changed.
     pub set_aside: Vec<PathBuf>,
     /// From their freeze to their thaw.
     pub pause_ms: u64,
@@ -199,7 +198,7 @@ impl fmt::Display for Outcome {
         for path in &self.set_aside {
             writeln!(
                 out,
-                "This host's version of a file is now {}",
+                "The version that is not used is now {}",
                 path.display()
             )?;
         }

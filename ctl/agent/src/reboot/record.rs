@@ -165,10 +165,8 @@ pub(super) struct Commit {
     /// After this PID come many that it does not have.
     pub(super) last_pid: u32,
     /// Likewise, and far from those that a twin takes.
-    #[serde(default)]
     pub(super) last_pid_at_home: u32,
     /// Its processes.
-    #[serde(default)]
     pub(super) pids: BTreeSet<u32>,
     pub(super) archives: Vec<Archive>,
     /// The entries of `/run` that each workload uses.

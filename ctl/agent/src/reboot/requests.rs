@@ -13,6 +13,7 @@ use crate::reboot::departure;
 use crate::reboot::outcome;
 use crate::reboot::outcome::Outcome;
 use crate::reboot::recall;
+use crate::reboot::recall::Return;
 use crate::reboot::save;
 use crate::reboot::twin_plan;
 use crate::watch::watched;
@@ -63,7 +64,12 @@ pub(crate) fn bring_back(
     stream: &UnixStream,
 ) -> Result<Reply, Failure> {
     watched(stream, None, |cancel, observer| {
-        recall::run(agent, request, cancel, observer)
+        let _turn = recall::turn()?;
+        let ended = recall::run(agent, request, cancel, observer).and_then(|ended| match ended {
+            Return::Done => Ok(()),
+            Return::Declined(away, outcome) => departure::repeat(agent, *away, outcome, observer),
+        });
+        ended.inspect_err(|_| recall::serve_local_clients(agent))
     })
     .map(|()| Reply::Done)
 }

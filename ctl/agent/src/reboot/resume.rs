@@ -22,6 +22,7 @@ use crate::reboot::record::Kept;
 use crate::reboot::record::Record;
 use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::TRIED;
+use crate::reboot::trial;
 use crate::watch::watched;
 use pmig_core::phase::Phase;
 use pmig_host::stored_process::Process;
@@ -38,7 +39,6 @@ use pmig_runtime::systemd::login;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
-use pmig_twin::inside;
 use pmig_wire::inet::OUTSIDE;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -60,11 +60,6 @@ struct Resume<'a> {
 
 fn start_manager(uid: u32) -> io::Result<()> {
     await_start(&format!("user@{uid}.service"))
-}
-
-/// Returns whether this is a twin that cannot keep all the work, which its server still can.
-fn is_declined(outcome: &Outcome) -> Result<bool, Failure> {
-    Ok(!outcome.is_whole() && inside::is_on_trial().map_err(system_error("the twin"))?)
 }
 
 /// Verifies the checkpoint of `member`, and waits for what it needs of the boot.
@@ -197,7 +192,7 @@ impl Resume<'_> {
         let mut running = Vec::new();
         while !members.is_empty() {
             cancel.check()?;
-            if is_declined(outcome)? {
+            if trial::has_failed(outcome).map_err(system_error("the trial"))? {
                 return Ok(());
             }
             remnant::keep_links(&mut Vec::from_iter(
@@ -216,7 +211,7 @@ impl Resume<'_> {
                 }
             }
         }
-        if is_declined(outcome)? {
+        if trial::has_failed(outcome).map_err(system_error("the trial"))? {
             return Ok(());
         }
         let frozen_at = running

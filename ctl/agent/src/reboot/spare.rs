@@ -145,10 +145,13 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
         }
         Call::Detach(trip) => {
             let all = record_of(twin, trip, &[Stage::Owner])?.server.file_systems;
-            let in_use = twin.files_in_use(&all).map_err(failed)?;
-            calls::send_changes(connection, &in_use)?;
-            let upgraded = calls::receive_changes(connection, in_use.len())?;
-            calls::send(connection, twin.detach(&all, &upgraded).map_err(failed)?)
+            for files in twin.files_in_use(&all).map_err(failed)? {
+                calls::send_changes(connection, &files)?;
+            }
+            let mut list = || calls::receive_changes(connection, all.writable().count());
+            let (detached, contested) = (list()?, list()?);
+            twin.detach(&all, &detached).map_err(failed)?;
+            calls::send(connection, twin.touch(&all, &contested).map_err(failed)?)
         }
         Call::Fetch(trip, facts, accepted, units) => {
             let record = record_of(twin, trip, &[Stage::Owner])?;
@@ -181,7 +184,9 @@ fn receive_copy(
 ) -> Result<(), Failure> {
     let policy = calls::receive_bytes(connection)?;
     let directories = twin.begin(record).map_err(failed)?;
-    twin.set_policy(&policy).map_err(failed)?;
+    if !policy.is_empty() {
+        twin.set_policy(&policy).map_err(failed)?;
+    }
     calls::send(connection, ())?;
     let receiver =
         Receiver::run_private(&mut *connection, directories, None).map_err(replication_failure)?;

@@ -28,10 +28,10 @@ use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_twin::file_systems::Tree;
+use pmig_twin::firewall;
 use pmig_twin::room::Usage;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -68,7 +68,7 @@ pub(super) fn check(
     own: &mut Description,
 ) -> Result<Checked, Failure> {
     // A boot without the module needs it.
-    if !Path::new("/usr/sbin/nft").try_exists().map_err(failed)? {
+    if !firewall::is_installed("nft") {
         return Err(Failure::new(
             FailureCode::NotMovable,
             "this host lacks nft: run `apt install nftables`",

@@ -33,7 +33,7 @@ obstacles! {
         "give that user another UID with pmig-renumber, or choose another spare";
     TWIN_CONFLICT, Refusal, Both, "F2", "twin-conflict",
         "{object} has been changed both here and in the twin",
-        "recall the work with `--prefer twin`, which keeps this host's file beside it, or with `--prefer home`";
+        "recall the work with `--prefer twin` or `--prefer home`, which keep the other version beside it";
     USER_LOCKED, Refusal, Destination, "O18", "user-locked",
         "the destination does not let the user log in: {object}",
         "ask its administrator";
