@@ -315,6 +315,16 @@ def away():
     run(1, "rm /dev/home-away")
 
 
+COUNTS_IN_SHM = """import mmap, multiprocessing, socket, time
+named, deleted = memoryview(mmap.mmap((file := open("/dev/shm/named", "r+b")).fileno(), 0)).cast("i"), multiprocessing.RawValue("i")
+while not time.sleep(0.2):
+    named[9] += 1
+    deleted.value += 1
+    with open("/dev/shm/counts", "a") as log:
+        print(named[9], deleted.value, socket.gethostname(), file=log)
+"""
+
+
 def shm() -> None:
     """/dev/shm is the home node's, for what the job has mapped and for what it first uses after the move."""
     prepare(1, 2)
@@ -338,7 +348,19 @@ def shm() -> None:
     job("add() or (count.value, bytes(named.buf[:3]))", (9, b"\0\1\2"))
     assert (top / "named").read_bytes()[:3] == b"\0\1\2"
     job.end()
-    run(0, "rm /dev/shm/{input,log,named}")
+    # A checkpoint has what it has stored in a named mapping, and in one whose file is deleted.
+    (JOB / "count.py").write_text(COUNTS_IN_SHM)
+    counter = Moved(int(run(0, f"cd {JOB}; setsid python3 count.py </dev/null >/dev/null 2>&1 & echo $!")))
+    until(0, "test -s /dev/shm/counts")
+    counter.move(1, "files")
+    until(0, "grep -q node2 /dev/shm/counts")
+    run(1, f"{TOOL} checkpoint --stop {counter.pid} /shared/counter.pmig")
+    pid = json.loads(run(0, f"{TOOL} --json restore --detach /shared/counter.pmig"))["pid"]
+    until(0, "tail -1 /dev/shm/counts | grep -q node1")
+    run(0, f"kill {pid}")
+    counts = [line.split()[:2] for line in (top / "counts").read_text().splitlines()]
+    assert counts == [[str(count)] * 2 for count in range(1, len(counts) + 1)], counts
+    run(0, "rm /dev/shm/{counts,input,log,named}")
 
 
 def lost() -> None:

@@ -29,10 +29,13 @@ from home_harness import (
 )
 from stock_maintenance import (
     CLIENT_TIMEOUT,
+    PG_VERSION,
+    PSQL,
     REDIS,
     SERVER,
     reboot,
     shown,
+    steady_client,
     temporary_file,
     tmux,
 )
@@ -43,6 +46,7 @@ from stock_reboot import (
     WHOLE_SERVER,
     Check,
     Part,
+    database,
     fill_redis,
     firewall,
     longest_wait,
@@ -69,7 +73,7 @@ USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl lo
         " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss /usr/lib/podman/netavark")
 PROFILE = "profile tac /usr/bin/tac { file, deny /etc/hostname r, }"
 STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
-    nft list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
+    nft --stateless list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
 
 
 def prepare() -> None:
@@ -141,15 +145,20 @@ def is_answered(times: list[float] | list[int]) -> None:
 
 
 def timer(_spare: int, _: ExitStack) -> list[Check]:
-    """It fires only where the work is. A tick on the wrong host would be a conflict."""
-    write(SERVER, "/etc/systemd/system/tick.service", "[Service]\nType=oneshot\nExecStart=-sh -c 'systemd-detect-virt -c >>/srv/ticks'\n")
-    write(SERVER, "/etc/systemd/system/tick.timer", "[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1s\n[Install]\nWantedBy=timers.target\n")
-    run(SERVER, "systemctl daemon-reload && systemctl enable --now tick.timer && systemctl start tick")
+    """The system's and a user's fire only where the work is. A tick on the wrong host would be a conflict."""
+    logs = {"system": "/srv/ticks", "user": "/home/user/ticks"}
+    run(SERVER, "loginctl enable-linger user && systemctl start user@$(id -u user)")
+    for manager, log in logs.items():
+        unit, systemctl = f"/etc/systemd/{manager}/tick", "systemctl" if manager == "system" else "systemctl --user --machine user@"
+        write(SERVER, f"{unit}.service", f"[Service]\nType=oneshot\nExecStart=-sh -c 'systemd-detect-virt -c >>{log}'\n")
+        write(SERVER, f"{unit}.timer", "[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1s\n[Install]\nWantedBy=timers.target\n")
+        run(SERVER, f"{systemctl} daemon-reload && {systemctl} enable --now tick.timer && {systemctl} start tick")
 
     def has_followed(host: int) -> None:
-        until(host, "tail -1 /srv/ticks | grep -x none")
-        places = [place for place, _ in groupby(run(host, "cat /srv/ticks").split())]
-        assert places == ["none", "systemd-nspawn", "none"], places
+        for log in logs.values():
+            until(host, f"tail -1 {log} | grep -x none")
+            places = [place for place, _ in groupby(run(host, f"cat {log}").split())]
+            assert places == ["none", "systemd-nspawn", "none"], (log, places)
 
     return [has_followed]
 
@@ -172,6 +181,28 @@ def small_spare(_spare: int, _: ExitStack) -> list[Check]:
     """The spare has none of the server's databases and engines, which also makes room."""
     run(SPARE, "rm -rf /usr/{bin,sbin}/{containerd,docker,etcd,incus,influx,mariadb,podman,prom}* /usr/lib/{jvm,postgresql} /usr/libexec/{docker,gcc,incus}")
     return []
+
+
+def busy_spare(_spare: int, stack: ExitStack) -> list[Check]:
+    """The spare has a PostgreSQL under another UID, and a container of Docker, on the server's ports. Their clients go on."""
+    run(SPARE, f"usermod --uid 777 postgres && systemd-tmpfiles --create --prefix /run/postgresql && pg_createcluster {PG_VERSION} main -- --no-sync")
+    run(SPARE, f"systemctl start docker postgresql@{PG_VERSION}-main && {PSQL} 'create table own ()'")
+    run(SPARE, f"{HERE}/make_root.sh /tmp/box redis-server && tar -cC /tmp/box . | docker import - box")
+    run(SPARE, "docker run --detach --publish 6380:6379 box redis-server --protected-mode no --hz 1")
+    until(0, "redis-cli -h node3 -p 6380 ping | grep PONG")
+    pid, client = main_pid(SPARE, f"postgresql@{PG_VERSION}-main"), stack.enter_context(socket.create_connection(("node3", 6380), CLIENT_TIMEOUT))
+
+    def count() -> int:
+        client.sendall(b"incr own\r\n")
+        return int(client.recv(99)[1:])
+
+    is_served = stack.enter_context(steady_client(count))
+
+    def is_undisturbed(_: int) -> None:
+        is_served()
+        assert (main_pid(SPARE, f"postgresql@{PG_VERSION}-main"), run(SPARE, f"{PSQL} 'select count(*) from own'")) == (pid, "0")
+
+    return [is_undisturbed]
 
 
 def reboots(parts: list[Part]) -> None:
@@ -254,7 +285,7 @@ def conflicts() -> None:
         squat = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs; exec socat -u UDP6-RECV:7601 /dev/null"
         with changed(SERVER, f"({squat}) &>/dev/null & until ss -Hlun sport 7601 | grep .; do :; done", "pkill -f UDP6-RECV:"):
             code, answer = try_pmigctl(SERVER, "reboot --recall --prefer twin")
-            assert code == 1 and "runs on node3 again, since this host cannot restore echo.service" in str(answer), (answer, journals())
+            assert code == 1 and "runs on node3 again, since this host cannot restore socat" in str(answer), (answer, journals())
         is_answered(times)
         status = pmigctl(SERVER, "status")
         assert status["twin_on"] == "node3" and not is_active(SERVER, REDIS), status
@@ -428,7 +459,12 @@ def failures() -> None:
 
 
 def waits() -> None:
-    """Prints the longest wait of a client of redis with 30 MiB, under `pmigctl reboot --via` and under `systemctl reboot`."""
+    """Prints the longest wait of a client of redis with 30 MiB, under `pmigctl reboot --via` and under `systemctl reboot`.
+
+    The journals of the server, the twin and the spare follow, as a profile.
+    """
+    for host in (SERVER, SPARE):
+        run(host, "echo PMIG_LOG=pmig=info >>/etc/default/pmig && systemctl restart pmig-agent")
     prepare()
     start_redis()
     fill_redis(30)
@@ -439,9 +475,11 @@ def waits() -> None:
         return await_return()
 
     for name, way in (("twin", through_twin), ("peer", partial(reboot_by, "systemctl reboot"))) * 2:
+        since = run(SERVER, "date +%s")
         print(f"RESULT {name}: {longest_wait(way):.1f} s")
         if name == "twin":
-            print(*journals(), sep="\n")
+            show = f"journalctl --merge --quiet --since @{since} --output short-unix"
+            print(*sorted((run(SERVER, show) + "\n" + run(SPARE, show)).splitlines()), sep="\n")
 
 
 if __name__ == "__main__":
@@ -449,7 +487,7 @@ if __name__ == "__main__":
         {
             "one_service": partial(reboots, [redis]),
             "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
-            "server": partial(reboots, [firewall, redis, podman, timer, tmux, temporary_file, outgoing]),
+            "server": partial(reboots, [busy_spare, firewall, redis, database, podman, timer, tmux, temporary_file, outgoing]),
         }
         | {scenario.__name__: scenario for scenario in (conflicts, refusals, no_module, maintenance, resets, failures, waits)}
     )

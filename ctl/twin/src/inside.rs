@@ -18,6 +18,8 @@ pub(crate) const SWITCH: &str = "switch.sock";
 pub const FIREWALL: &str = "firewall.json";
 /// The name that the server had when it left. /etc/hostname may have another.
 pub const HOSTNAME: &str = "hostname";
+/// The timers and path units of users, one in each line. They arrive fenced.
+pub const USER_UNITS: &str = "user-units";
 /// Exists while the server can still take its work back as it has left.
 pub(crate) const TRIAL: &str = "trial";
 /// Exists once it has booted without saved work, and has started the services from their data.

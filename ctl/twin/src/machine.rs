@@ -14,6 +14,7 @@ use crate::segment;
 use crate::store::Record;
 use crate::store::Twin;
 use nix::sched::CloneFlags;
+use pmig_host::unit_name;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
@@ -124,6 +125,19 @@ impl Twin {
             .replace('\n', "; ")
     }
 
+    /// Lets it end all its processes at once, and not unit by unit. That suits one whose work is saved.
+    pub fn halt(&self) -> io::Result<()> {
+        let kill = [
+            "machinectl",
+            "kill",
+            "--kill-whom=leader",
+            "--signal=SIGRTMIN+13",
+            "--",
+            &self.name,
+        ];
+        command::run(&kill).map(drop)
+    }
+
     /// Opens the file at `path` in the running twin, without following a symlink of its users. `O_PATH` is all that it allows.
     pub fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
         let leader = command::run(&[
@@ -168,6 +182,15 @@ impl Twin {
                 let stem = file.file_stem().unwrap_or_default().to_string_lossy();
                 // journalctl reads files of that name, and journald deletes them in their time.
                 if !stem.contains('@') {
+                    // Most of it is preallocated, and the work waits while it is sent.
+                    let mut dig = Command::new("fallocate");
+                    command::run_within(
+                        dig.arg("--dig-holes").arg(&file),
+                        "fallocate",
+                        command::LONG,
+                    )
+                    .inspect_err(|error| tracing::warn!(%error, "a journal is sent with its zeros"))
+                    .ok();
                     fs::rename(
                         &file,
                         file.with_file_name(format!("{stem}@{time:016x}-{:016x}.journal~", 0)),
@@ -281,9 +304,12 @@ impl Twin {
                  Wants=pmig-agent.service pmig-resume.service systemd-logind.service systemd-user-sessions.service {plumbing}\n"
             ),
         )?;
+        let (of_system, of_users) = (server.work.iter().map(String::as_str))
+            .partition::<Vec<_>, _>(|unit| unit_name::split(unit).0.is_none());
+        fs::write(self.shared(inside::USER_UNITS), of_users.join("\n"))?;
         let work = format!(
             "[Unit]\nDescription=The server's work\nWants={}\n",
-            server.work.join(" ")
+            of_system.join(" ")
         );
         write(inside::WORK_TARGET, &work)?;
         write("pmig-twin-enter.service", ENTER)?;

@@ -20,9 +20,10 @@ pub(super) fn cases() -> Vec<Case> {
             "one_service",
         ),
         case(
-            "twin_serves_through_a_reboot: a firewall, podman, a timer and jobs",
+            "twin_serves_through_a_reboot: a firewall, PostgreSQL, podman, timers and jobs, on a busy spare",
             "server",
-        ),
+        )
+        .memory_mib(2048),
         case(
             "twin_serves_through_a_reboot: a whole server, on a spare without its programs",
             "whole",

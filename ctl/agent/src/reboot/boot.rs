@@ -18,7 +18,11 @@ use crate::reboot::record::DIRECTORY;
 use crate::reboot::record::TRIED;
 use crate::reboot::trial;
 use nix::unistd::sethostname;
+use pmig_host::unit_name;
+use pmig_runtime::systemd::boot::await_start;
 use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::systemd::fence::FENCES;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::atomic_file::Durability;
@@ -90,6 +94,26 @@ pub fn enter_twin() -> io::Result<()> {
 /// It needs no D-Bus.
 fn start_twins_work() -> io::Result<()> {
     command::run(&["systemctl", "start", "--no-block", inside::WORK_TARGET]).map(drop)
+}
+
+/// Starts the users' timers in a twin.
+fn start_user_units(outcome: &mut Outcome) -> io::Result<()> {
+    for unit in fs::read_to_string(inside::path(inside::USER_UNITS))?.lines() {
+        let start = || {
+            Fence::new(FENCES.as_ref(), unit)?.remove()?;
+            let (user, _) = unit_name::split(unit);
+            user.map_or(Ok(()), start_manager)?;
+            fence::queue_start(unit)
+        };
+        if let Err(error) = start() {
+            outcome.add_fault(format!("{unit} has not started: {error}"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn start_manager(uid: u32) -> io::Result<()> {
+    await_start(&format!("user@{uid}.service"))
 }
 
 fn set_last_pid(pid: u32) -> io::Result<()> {
@@ -382,7 +406,8 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     record.remove()?;
     forget_fences(&record)?;
     if inside::is_twin() {
-        start_twins_work().and_then(|()| tell_spare(&outcome))?;
+        start_twins_work()?;
+        start_user_units(&mut outcome).and_then(|()| tell_spare(&outcome))?;
     }
     told.map(|()| Some(outcome))
 }

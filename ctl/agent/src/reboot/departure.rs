@@ -30,6 +30,7 @@ use crate::reboot::record::Record;
 use crate::reboot::record::COMMITTED;
 use crate::reboot::rounds;
 use crate::reboot::save;
+use crate::reboot::server;
 use crate::reboot::server::running_work;
 use crate::reboot::server::Description;
 use crate::reboot::twin_plan::address_of;
@@ -47,8 +48,12 @@ use pmig_replica::Sender;
 use pmig_resources::data::open_files;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::fence::FENCES;
 use pmig_runtime::systemd::manager;
+use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::command;
 use pmig_sys::deadline::Deadline;
@@ -65,7 +70,6 @@ use pmig_twin::store::Server;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -262,6 +266,7 @@ fn copy(
             save(away)
         },
     )?;
+    tracing::info!("the rest of the work has stopped");
     away.departed_ns = realtime_ns();
     let round = sender.final_round().map_err(replication_failure)?;
     tracing::info!(?round, "the twin's files");
@@ -299,9 +304,11 @@ fn save_work(
     away.listeners = local_clients::listeners().map_err(failed)?;
     away.paused = now.paused;
     away.advance(Stage::Home).map_err(failed)?;
+    away.with_fences(Fence::prepare).map_err(failed)?;
     let before = running_work().map_err(failed)?;
     let unchecked = |_: &_| Ok(RebootPlan::default());
     save::run_current(agent, (request, Ending::Stay), unchecked, cancel, observer)?;
+    tracing::info!("the work is saved");
     stand_back(away, &before, request.ending == Some(Ending::Shutdown)).map_err(failed)
 }
 
@@ -311,16 +318,23 @@ fn read_commit() -> io::Result<Commit> {
 }
 
 fn stop_paused(away: &Away, is_shutdown: bool) -> io::Result<()> {
-    if !away.paused.is_empty() {
-        let mut stop = Command::new("systemctl");
-        stop.args(is_shutdown.then_some("--job-mode=ignore-dependencies"));
-        command::run_within(
-            stop.args(["stop", "--"]).args(&away.paused),
-            "systemctl stop",
-            command::LONG,
-        )?;
+    let (of_system, of_users) = away
+        .paused
+        .iter()
+        .partition::<Vec<_>, _>(|unit| matches!(Manager::of(unit), Manager::System));
+    // The twin gets these fences, since it starts the users' managers before it has the work.
+    for unit in of_users {
+        let (fence, manager) = (Fence::new(FENCES.as_ref(), unit)?, Manager::of(unit));
+        fence
+            .prepare()
+            .and_then(|()| fence.close(Fenced::Arriving))?;
+        if manager.is_running()
+            && word(&properties(Some(unit), "ActiveState")?, "ActiveState") == "active"
+        {
+            manager.stop(unit)?;
+        }
     }
-    Ok(())
+    server::stop(&of_system, is_shutdown)
 }
 
 /// Records the ports that this host keeps besides the saved work.
@@ -372,6 +386,7 @@ fn stand_back(away: &mut Away, before: &[String], is_shutdown: bool) -> io::Resu
 
 /// Passes the point from which only the spare can say where the work is. A declined one leaves `away` at [`Stage::Home`].
 fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
+    tracing::info!("the spare has all files");
     let mut begin = || {
         for tree in away.server.file_systems.writable() {
             Merge::mark(tree, away.trip)?;
@@ -390,6 +405,7 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         command::run(&start).map(drop)
     };
     begin().map_err(failed)?;
+    tracing::info!("this host is fenced");
     match calls::ask(
         agent,
         &away.peer()?,
@@ -402,7 +418,10 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
             away.has_arrived = outcome.is_ok();
             away.advance(Stage::Away).map_err(failed)?;
             if !manager::is_shutting_down().map_err(failed)? {
-                let mut paused = away.paused.iter();
+                let mut paused = away
+                    .paused
+                    .iter()
+                    .filter(|unit| Manager::of(unit).is_running());
                 paused
                     .try_for_each(|unit| fence::enforce(unit))
                     .map_err(failed)?;

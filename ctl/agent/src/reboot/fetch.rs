@@ -131,6 +131,7 @@ pub(super) fn run(
     let receiver =
         Receiver::run_private(connection.as_mut(), staged, None).map_err(replication_failure)?;
     receiver.sync().map_err(replication_failure)?;
+    tracing::info!("the last round is durable");
     let changes = calls::receive_changes(connection.as_mut(), trees.len())?;
     trees
         .iter()

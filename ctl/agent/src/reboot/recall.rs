@@ -180,6 +180,7 @@ pub(super) fn run(
     }
     let (mut set_aside, has_returned) = (Vec::new(), matches!(away.stage, Stage::Back(_)));
     if let Stage::Back(steps) = &away.stage {
+        tracing::info!("the spare has given the work up");
         observer(Progress::Phase("merging the files".into()));
         let mut merge = || {
             away.server
@@ -197,6 +198,7 @@ pub(super) fn run(
         }
         away.advance(Stage::Home).map_err(failed)?;
     }
+    tracing::info!("the files are merged");
     observer(Progress::Phase("restoring the work".into()));
     let is_on_trial = has_returned && !request.forces && save::is_committed().map_err(failed)?;
     trial::set(is_on_trial).map_err(failed)?;
@@ -284,11 +286,13 @@ fn end_trip(agent: &Agent, away: &Away, is_saved: bool) -> io::Result<Outcome> {
         ));
     }
     // A twin that was down has saved nothing.
-    for unit in if is_saved {
+    let units = if is_saved {
         &away.paused
     } else {
         &away.server.work
-    } {
+    };
+    // A user's manager starts the enabled ones when it starts itself.
+    for unit in units.iter().filter(|unit| Manager::of(unit).is_running()) {
         if let Err(error) = fence::refresh(unit).and_then(|()| fence::queue_start(unit)) {
             outcome.add_fault(format!("{unit} has not started: {error}"));
         }

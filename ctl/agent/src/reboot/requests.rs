@@ -15,6 +15,7 @@ use crate::reboot::outcome::Outcome;
 use crate::reboot::recall;
 use crate::reboot::recall::Return;
 use crate::reboot::save;
+use crate::reboot::server;
 use crate::reboot::twin_plan;
 use crate::watch::watched;
 use nix::sys::socket::getsockopt;
@@ -94,8 +95,11 @@ pub(crate) fn leave_twin(
     };
     watched(stream, None, |cancel, observer| {
         let checks = |request: &_| save::plan(agent, request, Some(facts), cancel);
-        save::run_current(agent, (&request, Ending::Stay), checks, cancel, observer)
-            .map(|()| Reply::Done)
+        let engines = server::followers().map_err(system_error("the engines"))?;
+        save::run_current(agent, (&request, Ending::Stay), checks, cancel, observer)?;
+        // The halt that follows keeps no order.
+        server::stop(&engines, false).map_err(system_error("the engines"))?;
+        Ok(Reply::Done)
     })
 }
 

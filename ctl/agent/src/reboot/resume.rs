@@ -12,6 +12,7 @@ use crate::clock::realtime_ns;
 use crate::loading::await_memory;
 use crate::migrate::group::Group;
 use crate::reboot::boot;
+use crate::reboot::boot::start_manager;
 use crate::reboot::files::Kind;
 use crate::reboot::members::host_addresses;
 use crate::reboot::outcome::cause_of;
@@ -34,7 +35,6 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_resources::inet::in_place;
 use pmig_resources::siblings::remnant;
-use pmig_runtime::systemd::boot::await_start;
 use pmig_runtime::systemd::login;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::stored;
@@ -42,7 +42,6 @@ use pmig_sys::stored::Stored;
 use pmig_wire::inet::OUTSIDE;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -56,10 +55,6 @@ struct Resume<'a> {
     record: Record,
     /// When the guard and the fences were lifted, in nanoseconds of `CLOCK_REALTIME`. No attempt follows that.
     released_at: OnceLock<i64>,
-}
-
-fn start_manager(uid: u32) -> io::Result<()> {
-    await_start(&format!("user@{uid}.service"))
 }
 
 /// Verifies the checkpoint of `member`, and waits for what it needs of the boot.
@@ -97,7 +92,10 @@ fn open(record: &Record, member: &Kept) -> Result<Saved, Failure> {
 
 impl Resume<'_> {
     fn release(&self) {
-        self.released_at.get_or_init(realtime_ns);
+        self.released_at.get_or_init(|| {
+            tracing::info!("the thaw begins");
+            realtime_ns()
+        });
         // The end of the reboot repeats it.
         if let Err(error) = boot::release(&self.record) {
             tracing::error!(%error, "cannot lift the guard or a fence");
@@ -161,6 +159,7 @@ impl Resume<'_> {
                     .extend(unpacked.err().map(|error| error.to_string()));
             }
         }
+        tracing::info!("the restore begins");
         let (all, mut members) = (&self.record.members, Vec::new());
         for (member, saved) in all.iter().zip(
             Group::new(cancel.attempts(all.len())?)
@@ -189,6 +188,7 @@ impl Resume<'_> {
             .filter(|(member, _)| member.container.is_none())
             .filter_map(|(_, saved)| saved.tree.first());
         let users = BTreeSet::from_iter(users.map(|first| first.file_user().0));
+        tracing::info!("the checkpoints are verified, and the engines run");
         let mut running = Vec::new();
         while !members.is_empty() {
             cancel.check()?;

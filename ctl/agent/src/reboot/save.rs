@@ -194,6 +194,7 @@ impl<'a> Shared<'a> {
 
     /// Makes all that the frozen work has written durable, and sets the guard.
     fn draft_commit(&self) -> Result<(), Failure> {
+        tracing::info!("all members are frozen and written");
         let trees = lock(&self.frozen);
         let processes = trees.iter().flat_map(|tree| &tree.processes);
         let pids = BTreeSet::from_iter(processes.map(|image| image.host_pid()));
@@ -248,7 +249,9 @@ impl Membership for Part<'_> {
         // So that the freeze has little left to sync.
         self.group().lead(self.index, self.cancel, || {
             nix::unistd::sync();
-            self.shared.require_no_news()
+            self.shared
+                .require_no_news()
+                .inspect(|()| tracing::info!("the freeze begins"))
         })
     }
 

@@ -5,6 +5,7 @@
 use crate::api::reboot::Via;
 use crate::plumbing;
 use nix::unistd::gethostname;
+use pmig_host::unit_name;
 use pmig_runtime::systemd::manager::properties_of_each;
 use pmig_runtime::systemd::manager::word;
 use pmig_sys::command;
@@ -14,6 +15,7 @@ use pmig_twin::file_systems::FileSystems;
 use pmig_twin::firewall::Firewall;
 use pmig_twin::links::Link;
 use pmig_twin::store::Server;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -59,6 +61,27 @@ fn active_units(user: Option<u32>, kinds: &str) -> io::Result<Vec<String>> {
     list_units(user, ["--state=active", &format!("--type={kinds}")])
 }
 
+/// Returns the active services of the host that keep state for the work, such as the container engines.
+pub(super) fn followers() -> io::Result<Vec<String>> {
+    let mut units = active_units(None, "service")?;
+    units.retain(|unit| plumbing::follows_the_work(unit));
+    Ok(units)
+}
+
+/// Stops these units of the system.
+pub(super) fn stop(units: &[impl AsRef<OsStr>], is_shutdown: bool) -> io::Result<()> {
+    if !units.is_empty() {
+        let mut stop = Command::new("systemctl");
+        stop.args(is_shutdown.then_some("--job-mode=ignore-dependencies"));
+        command::run_within(
+            stop.args(["stop", "--"]).args(units),
+            "systemctl stop",
+            command::LONG,
+        )?;
+    }
+    Ok(())
+}
+
 /// Returns the services that are work, and have processes.
 pub(super) fn running_work() -> io::Result<Vec<String>> {
     let mut units = list_units(None, ["--state=running,activating", "--type=service"])?;
@@ -66,7 +89,7 @@ pub(super) fn running_work() -> io::Result<Vec<String>> {
     Ok(units)
 }
 
-/// Names the timers of users. Their managers run on both hosts, and nothing fences those.
+/// Returns the active timers and path units of the users whose managers are among `services`.
 fn timers_of_users(services: &[String]) -> io::Result<Vec<String>> {
     let uid_of = |unit: &String| {
         unit.strip_prefix("user@")?
@@ -78,9 +101,7 @@ fn timers_of_users(services: &[String]) -> io::Result<Vec<String>> {
     for uid in services.iter().filter_map(uid_of) {
         let mut own = active_units(Some(uid), "path,timer")?;
         own.retain(|unit| !unit.starts_with("systemd-"));
-        all.extend(own.iter().map(|unit| {
-            format!("sole control of {unit} of UID {uid}, which would fire on both hosts")
-        }));
+        all.extend(own.iter().map(|unit| unit_name::of_user(uid, unit)));
     }
     Ok(all)
 }
@@ -94,7 +115,6 @@ impl Description {
             active_units(None, "service")?,
             active_units(None, "path,socket,timer")?,
         );
-        lacking.extend(timers_of_users(&services)?);
         let among = |list: &[&str]| {
             Vec::from_iter(
                 services
@@ -104,12 +124,7 @@ impl Description {
             )
         };
         lacking.extend(among(&LACKING));
-        let mut paused = Vec::from_iter(
-            services
-                .iter()
-                .filter(|unit| plumbing::follows_the_work(unit))
-                .cloned(),
-        );
+        let mut paused = followers()?;
         let names = Vec::from_iter(triggers.iter().map(String::as_str));
         for (trigger, found) in names.iter().zip(properties_of_each(&names, "Triggers")?) {
             // A socket that starts an instance for each client names none.
@@ -127,6 +142,7 @@ impl Description {
                 paused.extend((service == "anacron.service").then(|| service.to_owned()));
             }
         }
+        paused.extend(timers_of_users(&services)?);
         let mut resolver = fs::read_to_string("/etc/resolv.conf")
             .unless_gone()?
             .unwrap_or_default();

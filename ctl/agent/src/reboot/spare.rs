@@ -192,6 +192,7 @@ fn receive_copy(
         Receiver::run_private(&mut *connection, directories, None).map_err(replication_failure)?;
     calls::receive::<()>(connection)?;
     receiver.sync().map_err(replication_failure)?;
+    tracing::info!("the last round is durable");
     twin.record_base(&record.server.file_systems)
         .map_err(failed)?;
     calls::send(connection, ())
@@ -383,16 +384,20 @@ fn give_back(
             true => {
                 let socket = twin.reach(AGENT_SOCKET.as_ref()).map_err(failed)?;
                 Client::connect(procfs::path::own_fd(socket.as_raw_fd()).as_ref())?
-                    .leave_twin(facts, accepted)
+                    .leave_twin(facts, accepted)?;
+                twin.halt().map_err(failed)
             }
             false => Ok(()),
         },
     )?;
+    tracing::info!("the twin has saved the work");
     let changes = twin
         .stop(&record)
+        .inspect(|()| tracing::info!("the twin has stopped"))
         .and_then(|()| twin.changes(all, &base, units))
         .map_err(failed)?;
     want(&mut sender, &changes);
+    tracing::info!("the twin's changes are listed");
     let round = sender.last_round(&[]).map_err(replication_failure)?;
     tracing::info!(?round, "the twin's changes");
     // The sender speaks first, since it may have read beyond the replica's last answer.
