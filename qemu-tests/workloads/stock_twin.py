@@ -266,9 +266,9 @@ def conflicts() -> None:
     prepare()
     start_redis()
     pid = main_pid(SERVER, REDIS)
-    names = "both edited gone home replaced twin /var/log/site.log"
+    names = "both edited gone home twin /opt/replaced /var/log/site.log"
     run(SERVER, f"mkdir -p /srv/site && cd /srv/site && for name in {names}; do echo old >$name; done")
-    run(SERVER, "systemd-run --unit reader sh -c 'exec sleep infinity 3</srv/site/edited 4</srv/site/replaced'")
+    run(SERVER, "systemd-run --unit reader sh -c 'exec sleep infinity 3</srv/site/edited 4</opt/replaced'")
     run(SERVER, f"ip address add {IPV6}/64 dev eth0 nodad && systemd-run --unit echo socat UDP6-RECVFROM:7601,fork PIPE")
     run(0, "ip address add fd77::11/64 dev eth0 nodad")
     echoes()
@@ -276,10 +276,12 @@ def conflicts() -> None:
     with pings(IPV6) as times:
         leave(command)
         echoes()
-        run(SERVER, "cd /srv/site && echo home | tee both edited home >>/var/log/site.log && sed -i s/old/home/ replaced")
+        run(SERVER, "cd /srv/site && echo home | tee both edited home >>/var/log/site.log && sed -i s/old/home/ /opt/replaced")
         in_twin("cd /srv/site && echo twin | tee both twin >>/var/log/site.log && rm gone")
         code, answer = try_pmigctl(SERVER, "reboot --recall")
         assert code == 4 and codes(answer) == {"twin-conflict"} and "changed 2 of the files" in str(answer), answer
+        code, answer = try_pmigctl(SERVER, "reboot --recall --prefer home")
+        assert code == 4 and "has the twin's /srv/site/edited open" in answer["error"]["message"], answer
         is_answered(times)
         # In the cgroup of the plumbing, it is no work.
         squat = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs; exec socat -u UDP6-RECV:7601 /dev/null"
@@ -294,9 +296,9 @@ def conflicts() -> None:
         assert len(pmigctl(SERVER, "reboot --recall")["kept"]) == 3, journals()
         is_answered(times)
         echoes()
-    found = run(SERVER, f"cd /srv/site && grep . *; cat /var/log/site.log /proc/{main_pid(SERVER, 'reader')}/fd/4").split()
-    files = "both:twin both.pmig-home:home edited:old edited.pmig-home:home home:home replaced:home twin:twin"
-    assert found == [*files.split(), "old", "twin", "home", "old"], found
+    found = run(SERVER, f"cd /srv/site && grep . *; cat /var/log/site.log /opt/replaced /proc/{main_pid(SERVER, 'reader')}/fd/4").split()
+    files = "both:twin both.pmig-home:home edited:old edited.pmig-home:home home:home twin:twin"
+    assert found == [*files.split(), "old", "twin", "home", "home", "old"], found
     assert main_pid(SERVER, REDIS) == pid and not pmigctl(SERVER, "status")["drained"]
 
 
@@ -318,6 +320,8 @@ def refusals() -> None:
         assert codes(answer := refuses("")) == {"twin-lacks"} and "the spare has no AppArmor" in str(answer), answer
     with changed(SPARE, f"mkdir {TWINS} && mount -t tmpfs -o size=50M none {TWINS}", f"umount {TWINS} && rmdir {TWINS}"):
         assert "the largest directories are /usr" in (message := refuses("")["error"]["message"]), message
+    with changed(SERVER, "systemd-run --unit later --on-active 1h true", "systemctl stop later.timer"):
+        assert codes(answer := refuses("")) == {"twin-lacks"} and "later.timer" in str(answer), answer
     uid = run(SERVER, "id -u redis")
     with changed(SPARE, f"sed -i '1i eve:x:{uid}:100::/:/bin/bash' /etc/passwd", "sed -i 1d /etc/passwd"):
         assert codes(refuses("")) == {"twin-account"}

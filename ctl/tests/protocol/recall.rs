@@ -91,6 +91,7 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
 fn reboot(state: &Path, options: &str) -> anyhow::Result<Vec<String>> {
     const MOCKS: &str = r#"
         systemctl() { echo '1 reboot.target start waiting'; }
+        sleep() { rm away.json; }
         pmigctl() {
             echo "pmigctl $*"
             case $* in *--temporary*) touch maintenance && return 12 ;; undrain) rm maintenance ;; esac
@@ -161,6 +162,7 @@ fn only_the_first_attempt_of_a_shutdown_gets_the_options_of_a_twin() -> anyhow::
             "drain --temporary --no-twin --to b --system",
             "drain --sever --recallable --to b --system",
             "undrain",
+            "undrain --recall",
         ]
     );
     Ok(())

@@ -122,14 +122,33 @@ impl FileSystems {
                 .filter(|(_, rest)| rest.contains("file"))
                 .map(|(path, _)| path.into()),
         );
-        let state = stored::entries(STATE.as_ref())?.into_iter();
-        excluded.extend(state.filter(|entry| !entry.ends_with("reboot")));
+        excluded.extend(stored::entries(STATE.as_ref())?);
         excluded.extend(["away.json", "twins"].map(|name| Path::new(STATE).join(name)));
         let kinds = procfs::read_to_string("/proc/filesystems")?;
         // The others have the prefix `nodev`.
         let on_devices = kinds.lines().filter_map(|line| line.strip_prefix('\t'));
         let local = Vec::from_iter(on_devices.chain(["zfs"]).filter(|kind| *kind != "fuseblk"));
         Self::of(&mountinfo::of("self")?, &local, &excluded)
+    }
+
+    /// Also leaves out what the agent has added to [`STATE`] since [`Self::of_host`], but for the saved work.
+    pub fn exclude_state(&mut self) -> io::Result<()> {
+        let mut entries = stored::entries(STATE.as_ref())?;
+        entries.retain(|entry| !entry.ends_with("reboot"));
+        for Tree { excluded, .. } in &mut self.trees {
+            // Mounts may lead there from any path of the tree.
+            if let Some(known) = excluded
+                .iter()
+                .find(|path| path.ends_with("away.json"))
+                .cloned()
+            {
+                let names = entries.iter().filter_map(|entry| entry.file_name());
+                let mut paths = Vec::from_iter(names.map(|name| known.with_file_name(name)));
+                paths.retain(|path| !excluded.contains(path));
+                excluded.extend(paths);
+            }
+        }
+        Ok(())
     }
 
     /// Returns the trees that the twin can write.

@@ -37,16 +37,14 @@ use std::io::SeekFrom;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
 
 /// A smaller file is sent faster than it is copied and compared.
 const MIN_SEEDED_BYTES: u64 = 1 << 20;
-/// Packages replace their files there, also by older ones, and nothing writes to them.
-const OF_PACKAGES: [&str; 3] = ["/etc", "/opt", "/usr"];
 /// Those of daemons (Debian Policy 9.2.2).
 const SYSTEM_UIDS: Range<u32> = 1..1000;
 /// End the names under which the losing version of a conflicting path is kept.
@@ -77,13 +75,11 @@ pub struct Step {
     has_lost: bool,
 }
 
-/// How the server has changed a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Edit {
-    /// It has removed it, or has given its name to another.
-    Replaced,
-    /// It has written to it, or has changed its attributes.
-    InPlace,
+impl Step {
+    /// Returns whether it sets the twin's version of `change` aside.
+    pub fn drops(&self, change: &Change) -> bool {
+        self.has_lost && path_of(&change.path).starts_with(path_of(&self.path))
+    }
 }
 
 /// What a merge would do.
@@ -131,11 +127,19 @@ fn is_fence(path: &Path) -> bool {
         && (path.ends_with("zz-pmig-fence.conf") || path.ends_with("moved-by-pmig"))
 }
 
+/// Returns the names that a version of `path` may get, one after the other. They are within `NAME_MAX`.
+fn names_beside(path: &Path, ending: &str) -> impl Iterator<Item = OsString> {
+    let name = path.file_name().unwrap_or_default().as_bytes();
+    (0..).map(move |taken| {
+        let ending = [ending, &"~".repeat(taken)].concat();
+        let stem = &name[..name.len().min(255_usize.saturating_sub(ending.len()))];
+        OsString::from_vec([stem, ending.as_bytes()].concat())
+    })
+}
+
 /// Gives the server's version of `path` another name in its directory, and returns that.
 pub fn set_aside(path: &Path) -> io::Result<OsString> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(OF_HOME);
-    loop {
+    for name in names_beside(path, OF_HOME) {
         match rustix::fs::renameat_with(
             CWD,
             path,
@@ -143,10 +147,11 @@ pub fn set_aside(path: &Path) -> io::Result<OsString> {
             path.with_file_name(&name),
             RenameFlags::NOREPLACE,
         ) {
-            Err(rustix::io::Errno::EXIST) => name.push("~"),
+            Err(rustix::io::Errno::EXIST) => {}
             renamed => return Ok(renamed.map(|()| name)?),
         }
     }
+    Err(io::ErrorKind::AlreadyExists.into())
 }
 
 impl Merge {
@@ -443,31 +448,16 @@ impl Merge {
         })
     }
 
-    /// Returns what the server has done with the file at `path`, which was `base` at the departure. A log only gets its lines.
-    pub fn edit_of(
+    /// Returns the server's path of a file that was `base` at the departure, if the server has changed that. A log only gets its lines.
+    pub fn if_changed(
         &self,
         Change { path, base, .. }: &Change,
         departed_ns: i64,
-    ) -> io::Result<Option<Edit>> {
-        let (place, whole) = (
-            Place::find(&self.tree, path)?,
-            self.point.join(path_of(path)),
-        );
-        if is_as_departed(Attributes::at(place.as_ref())?, *base, departed_ns) {
-            return Ok(None);
-        }
-        let inode = place.map(|place| fs::symlink_metadata(&place.path).unless_gone());
-        let Some(inode) = inode.transpose()?.flatten() else {
-            return Ok(Some(Edit::Replaced));
-        };
-        let departure = UNIX_EPOCH + Duration::from_nanos(departed_ns.unsigned_abs());
-        let is_new = inode.created().is_ok_and(|birth| birth >= departure)
-            || OF_PACKAGES.iter().any(|top| whole.starts_with(top));
-        Ok((!is_log(&whole)).then_some(if is_new {
-            Edit::Replaced
-        } else {
-            Edit::InPlace
-        }))
+    ) -> io::Result<Option<PathBuf>> {
+        let home = Attributes::at(Place::find(&self.tree, path)?.as_ref())?;
+        let whole = self.point.join(path_of(path));
+        let is_kept = is_as_departed(home, *base, departed_ns) || home.is_some() && is_log(&whole);
+        Ok((!is_kept).then_some(whole))
     }
 
     /// Returns whether `changes` delete all that the server has below the directory of `change`.
@@ -539,9 +529,11 @@ impl Merge {
         };
         if step.has_lost {
             let mut to = to;
-            to.path.as_mut_os_string().push(OF_TWIN);
-            while Attributes::at(Some(&to))?.is_some() {
-                to.path.as_mut_os_string().push("~");
+            for name in names_beside(path_of(&step.path), OF_TWIN) {
+                to.path.set_file_name(name);
+                if Attributes::at(Some(&to))?.is_none() {
+                    break;
+                }
             }
             let name = to.path.file_name().unwrap_or_default();
             set_aside.push(self.point.join(path_of(&step.path)).with_file_name(name));

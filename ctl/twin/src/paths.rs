@@ -14,6 +14,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
@@ -82,8 +83,17 @@ impl Place {
 
     /// Replaces the file by a copy, which waits at `spare` of the same file system.
     pub(crate) fn renew(&self, spare: &Self) -> io::Result<()> {
+        let version = || {
+            fs::symlink_metadata(&self.path).map(|own| (own.ino(), own.ctime(), own.ctime_nsec()))
+        };
+        let before = version()?;
         self.copy_to(spare)?;
         fs::File::open(&spare.path)?.sync_all()?;
+        if version()? != before {
+            return Err(io::Error::other(
+                "a file in use has changed just now: try again",
+            ));
+        }
         fs::rename(&spare.path, &self.path)
     }
 

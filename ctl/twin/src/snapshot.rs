@@ -193,7 +193,7 @@ impl Snapshot {
         self.0.into_iter().map(|(path, _)| path.into())
     }
 
-    /// Returns those of its files in the tree at `root` that are unchanged and whose inode `is_wanted`, and the `copies` of such files.
+    /// Returns those of its files in the tree at `root` that are unchanged and whose inode `is_wanted`. Its `copies` count as unchanged.
     pub(crate) fn unchanged(
         &self,
         root: &File,
@@ -204,7 +204,9 @@ impl Snapshot {
         for (path, base) in self.0.iter().filter(|(_, base)| base.attributes.is_file()) {
             let is_copy = copies.contains(&**path);
             let is_same = |now: Entry| now == *base || is_copy && now.attributes == base.attributes;
-            if (is_copy || is_wanted(base.version.0)) && Entry::at(root, path)?.is_some_and(is_same)
+            if (is_copy || is_wanted(base.version.0))
+                && Entry::at(root, path)?
+                    .is_some_and(|now| is_same(now) && is_wanted(now.version.0))
             {
                 found.push(Change {
                     path: path.to_vec(),

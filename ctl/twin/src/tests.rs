@@ -8,7 +8,6 @@ use crate::frames;
 use crate::frames::Content;
 use crate::frames::Frame;
 use crate::host_ports::HostPorts;
-use crate::merge::Edit;
 use crate::merge::Merge;
 use crate::merge::Side;
 use crate::paths::Place;
@@ -404,32 +403,18 @@ fn a_daemons_directory_comes_back_whole_around_what_the_twin_has_not_got() -> io
 
 #[test]
 #[ignore = "needs root"]
-fn a_replaced_file_is_told_from_one_that_is_written() -> io::Result<()> {
-    let names = ["kept", "removed", "replaced", "written"];
-    let trip = Trip::new("/srv", |home| {
-        names
-            .iter()
-            .for_each(|name| fs::write(home.join(name), "old").expect("a file"))
-    })?;
-    let [_, removed, replaced, written] = names.map(|name| trip.home.path().join(name));
-    fs::remove_file(&removed)?;
-    fs::write(&removed, "new")?;
-    fs::rename(removed, replaced)?;
-    fs::write(written, "new")?;
-    let root = File::open(&trip.twin)?;
-    let in_use = trip.base.unchanged(&root, |_| true, &BTreeSet::new())?;
-    let edits = in_use
-        .iter()
-        .map(|file| trip.merge.edit_of(file, trip.departed_ns));
-    assert_eq!(
-        edits.collect::<io::Result<Vec<_>>>()?,
-        [
-            None,
-            Some(Edit::Replaced),
-            Some(Edit::Replaced),
-            Some(Edit::InPlace)
-        ]
-    );
+fn the_losing_version_of_the_longest_name_is_kept() -> io::Result<()> {
+    for winner in [Side::Home, Side::Twin] {
+        let (trip, name) = (Trip::new("", |_| {})?, "n".repeat(255));
+        fs::write(trip.home.path().join(&name), "home")?;
+        fs::write(trip.twin.path().join(&name), "twin")?;
+        assert_eq!(trip.come_back(&[], Some(winner))?, NONE);
+        let texts = list(trip.home.path())?.into_values().map(|(_, text)| text);
+        assert_eq!(
+            BTreeSet::from_iter(texts),
+            ["home", "twin"].map(String::from).into()
+        );
+    }
     Ok(())
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Settles the files that the work has in use, and that only its server has changed meanwhile. A restore would not accept them.
 //!
-//! The work keeps what it only reads and the server has replaced, as after any upgrade. A checkpoint contains the files that are
-//! deleted, and only names the others, so the twin's are replaced by copies before the save. Any other becomes a conflict.
+//! The work keeps the files of packages that it only reads, as after any upgrade. A checkpoint contains the files that are deleted, and
+//! only names the others, so the twin's are replaced by copies before the save. Any other becomes a conflict.
 
 use crate::file_systems::FileSystems;
 use crate::paths::Place;
@@ -23,7 +23,15 @@ use std::fs::FileTimes;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::SystemTime;
+
+/// Returns whether packages replace the file at `path`, so that nothing writes to it.
+pub fn is_of_packages(path: &Path) -> bool {
+    ["/etc", "/opt", "/usr"]
+        .iter()
+        .any(|top| path.starts_with(top))
+}
 
 /// Returns whether a process of this host may write to it, for each device and inode number that one has open or mapped.
 fn inodes_in_use() -> io::Result<HashMap<(u64, u64), bool>> {
@@ -67,7 +75,31 @@ impl Twin {
         Ok([read, written])
     }
 
-    /// Replaces some of those by copies, which do not count as changes.
+    /// Returns those of the `changes` of each writable tree that are in use.
+    pub fn changes_in_use(
+        &self,
+        all: &FileSystems,
+        changes: &[Vec<Change>],
+    ) -> io::Result<Vec<Vec<Change>>> {
+        let (in_use, mut found) = (inodes_in_use()?, Vec::new());
+        for (tree, changes) in all.writable().zip(changes) {
+            let (root, mut used) = (File::open(self.root_of(tree))?, Vec::new());
+            let device = status_of_cached(root.as_fd())?.device;
+            for change in changes {
+                if let Some(place) = Place::find(&root, &change.path)?
+                    && let Some(inode) = fs::symlink_metadata(&place.path).unless_gone()?
+                    && inode.is_file()
+                    && in_use.contains_key(&(device, inode.ino()))
+                {
+                    used.push(change.clone());
+                }
+            }
+            found.push(used);
+        }
+        Ok(found)
+    }
+
+    /// Replaces some of the unchanged files by copies, which do not count as changes.
     pub fn detach(&self, all: &FileSystems, files: &[Vec<Change>]) -> io::Result<()> {
         let mut copies = self.copies(files.len())?;
         for (copies, files) in copies.iter_mut().zip(files) {

@@ -31,7 +31,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::path::PathBuf;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
@@ -75,8 +74,6 @@ pub struct Away {
     /// Where this host's own programs have reached the work.
     pub(super) listeners: Vec<Port>,
     pub(super) accepted: Vec<String>,
-    /// The paths that the twin does not get.
-    pub(super) left: Vec<PathBuf>,
     pub(super) keeps_twin: bool,
     /// Whether the work stays away until a recall, and not only until the next boot.
     pub(super) is_drain: bool,
@@ -84,6 +81,8 @@ pub struct Away {
     pub(super) has_arrived: bool,
     /// Whether it has gone down since, so that the processes of the departure have ended.
     pub(super) has_restarted: bool,
+    /// Whether the work has come back, and has not been offered to the twin since.
+    pub(super) has_returned: bool,
 }
 
 impl Stored for Away {}

@@ -56,7 +56,7 @@ pub(super) enum Call {
     Start(MigrationId, Server),
     /// Ends any doubt about a trip ([`Fate`]).
     Settle(MigrationId),
-    /// What the twin has changed so far (a list).
+    /// What the twin has changed so far (a list; and one of those files that are in use).
     Changes(MigrationId),
     /// Settles the [files in use](pmig_twin::upgrades) (lists of those that are read and written; to lists of those to detach and to
     /// touch, nothing).

@@ -61,7 +61,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use pmig_twin::apparmor::Policy;
-use pmig_twin::file_systems::FileSystems;
 use pmig_twin::file_systems::Tree;
 use pmig_twin::file_systems::STATE;
 use pmig_twin::host_ports::HostPorts;
@@ -115,11 +114,11 @@ pub(super) fn run(
         paused: Vec::new(),
         listeners: Vec::new(),
         accepted: request.accepted.clone(),
-        left: via.left.clone(),
         keeps_twin: via.keeps_twin,
         is_drain: via.is_drain,
         has_arrived: false,
         has_restarted: false,
+        has_returned: false,
     };
     let open_files = || open_files::of_running(&processes(request).map_err(io::Error::other)?);
     let copied = copy(
@@ -174,7 +173,7 @@ pub(super) fn repeat(
 ) -> Result<(), Failure> {
     (away.is_drain, away.has_arrived) = (true, false);
     let mut leave = || {
-        (away.server.file_systems, _) = FileSystems::of_host(&away.left).map_err(failed)?;
+        away.server.file_systems.exclude_state().map_err(failed)?;
         let call = Call::Copy(away.trip, away.server.clone(), agent.port());
         let mut connection = begin_copy(agent, &away.peer()?, &call, &[])?;
         let stand_back = |away: &mut Away| stop_paused(away, false).and_then(|()| keep_ports(away));
@@ -393,6 +392,7 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         }
         away.with_fences(|fence| fence.prepare().and_then(|()| fence.close(Fenced::Arriving)))?;
         away.yield_ports()?;
+        away.has_returned = false;
         away.advance(Stage::Away)?;
         // With its dependencies, a shutdown would refuse it.
         let start = [

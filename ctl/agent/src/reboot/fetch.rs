@@ -3,6 +3,7 @@
 //! Fetches the saved work and the changed files from the twin, and plans their merge. Nothing of the server changes yet.
 
 use crate::agent::Agent;
+use crate::api::reboot::ReturnRequest;
 use crate::migrate::data::replication_failure;
 use crate::migrate::phases::Observer;
 use crate::reboot::away::Away;
@@ -13,15 +14,17 @@ use crate::reboot::calls::Call;
 use crate::reboot::local_clients;
 use pmig_core::obstacle::surroundings::TWIN_CONFLICT;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::Progress;
 use pmig_replica::Receiver;
-use pmig_twin::merge::Edit;
 use pmig_twin::merge::Merge;
 use pmig_twin::merge::Side;
 use pmig_twin::merge::Step;
 use pmig_twin::snapshot::Change;
+use pmig_twin::upgrades::is_of_packages;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -59,6 +62,28 @@ fn plan(
     }
 }
 
+/// Fails if `steps` keep this host's version of a file that the work has `in_use`. No host could restore that.
+fn require_files_in_use(
+    away: &Away,
+    steps: &[Vec<Step>],
+    in_use: &[Vec<Change>],
+) -> Result<(), Failure> {
+    for ((tree, steps), files) in away.server.file_systems.writable().zip(steps).zip(in_use) {
+        if let Some(file) = files
+            .iter()
+            .find(|file| steps.iter().any(|step| step.drops(file)))
+        {
+            let text = format!(
+                "the work stays on {}, since it has the twin's {} open: use --prefer twin, or add --force to start anew what has it open",
+                away.spare,
+                tree.point.join(path_of(&file.path)).display()
+            );
+            return Err(Failure::new(FailureCode::NotMovable, text));
+        }
+    }
+    Ok(())
+}
+
 /// Tells the twin which of the [files in use](pmig_twin::upgrades) this host has changed.
 fn settle_files_in_use(agent: &Agent, away: &Away, trees: &[Merge]) -> Result<(), Failure> {
     let mut connection = calls::open(agent, &away.peer()?, &Call::Detach(away.trip))?;
@@ -68,10 +93,12 @@ fn settle_files_in_use(agent: &Agent, away: &Away, trees: &[Merge]) -> Result<()
         for (index, files) in in_use.into_iter().enumerate() {
             for file in files {
                 match trees[index]
-                    .edit_of(&file, away.departed_ns)
+                    .if_changed(&file, away.departed_ns)
                     .map_err(failed)?
                 {
-                    Some(Edit::Replaced) if !is_written => detached[index].push(file),
+                    Some(path) if !is_written && is_of_packages(&path) => {
+                        detached[index].push(file)
+                    }
                     Some(_) => contested[index].push(file),
                     None => {}
                 }
@@ -88,17 +115,17 @@ fn settle_files_in_use(agent: &Agent, away: &Away, trees: &[Merge]) -> Result<()
 pub(super) fn run(
     agent: &Agent,
     away: &mut Away,
-    winner: Option<Side>,
+    request: &ReturnRequest,
     (cancel, observer): (&Cancel, Observer<'_>),
 ) -> Result<Vec<Vec<Step>>, Failure> {
+    let winner = request.winner;
     away.advance(Stage::Away).map_err(failed)?;
     let (address, trees) = (away.peer()?, away.merges().map_err(failed)?);
     observer(Progress::Phase("fetching the changes".into()));
     settle_files_in_use(agent, away, &trees)?;
-    let so_far = calls::receive_changes(
-        calls::open(agent, &address, &Call::Changes(away.trip))?.as_mut(),
-        trees.len(),
-    )?;
+    let mut connection = calls::open(agent, &address, &Call::Changes(away.trip))?;
+    let so_far = calls::receive_changes(connection.as_mut(), trees.len())?;
+    let in_use = calls::receive_changes(connection.as_mut(), trees.len())?;
     let mut units = vec![BTreeSet::new(); trees.len()];
     if winner.is_some() {
         for ((tree, changes), units) in trees.iter().zip(&so_far).zip(&mut units) {
@@ -107,7 +134,10 @@ pub(super) fn run(
         }
         Merge::join_units(&trees, &mut units).map_err(failed)?;
     }
-    plan(away, &trees, &so_far, (winner, &units))?;
+    let steps = plan(away, &trees, &so_far, (winner, &units))?;
+    if !request.forces {
+        require_files_in_use(away, &steps, &in_use)?;
+    }
     let stage = |(tree, changes): (&Merge, &Vec<Change>)| {
         tree.seed(changes).and_then(|()| tree.open_staged())
     };

@@ -27,6 +27,8 @@ use pmig_proto::FailureCode;
 use pmig_proto::Progress;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::fence::FENCES;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Manager;
@@ -130,7 +132,7 @@ pub(super) fn run(
             (Ok(Fate::Declined(_)), _) => Stage::Home,
             (Ok(Fate::Returned), Stage::Staged(steps)) => Stage::Back(steps),
             (Ok(Fate::InTwin(_)), _) if !request.takes_back => {
-                match fetch::run(agent, &mut away, request.winner, (cancel, observer)) {
+                match fetch::run(agent, &mut away, request, (cancel, observer)) {
                     Ok(steps) => Stage::Back(steps),
                     Err(failure) => {
                         match (calls::ask(agent, &address, &settle), away.stage.clone()) {
@@ -178,7 +180,7 @@ pub(super) fn run(
         }
         away.advance(next).map_err(failed)?;
     }
-    let (mut set_aside, has_returned) = (Vec::new(), matches!(away.stage, Stage::Back(_)));
+    let mut set_aside = Vec::new();
     if let Stage::Back(steps) = &away.stage {
         tracing::info!("the spare has given the work up");
         observer(Progress::Phase("merging the files".into()));
@@ -196,10 +198,14 @@ pub(super) fn run(
         if is_lost {
             boot::give_up_saved_work().map_err(failed)?;
         }
+        away.has_returned = true;
         away.advance(Stage::Home).map_err(failed)?;
     }
     tracing::info!("the files are merged");
     observer(Progress::Phase("restoring the work".into()));
+    // An earlier agent may have begun it.
+    await_resume().map_err(failed)?;
+    let has_returned = away.has_returned;
     let is_on_trial = has_returned && !request.forces && save::is_committed().map_err(failed)?;
     trial::set(is_on_trial).map_err(failed)?;
     let is_saved = restore(&away, has_returned).map_err(failed)?;
@@ -243,7 +249,16 @@ fn restore(away: &Away, has_returned: bool) -> io::Result<bool> {
         tracing::error!(%error, "a port of the work may stay in use");
     }
     Manager::System.stop(BOUNCE_UNIT)?;
-    away.with_fences(Fence::remove)?;
+    for unit in &away.paused {
+        let fence = Fence::new(FENCES.as_ref(), unit)?;
+        match Manager::of(unit) {
+            Manager::System => fence.remove()?,
+            // The restore may start that manager, and with it the timer.
+            Manager::User(_) => fence
+                .prepare()
+                .and_then(|()| fence.close(Fenced::Arriving))?,
+        }
+    }
     let is_saved = Path::new(DIRECTORY).try_exists()?;
     if is_saved {
         boot::begin_while_running(has_returned)?;
@@ -261,17 +276,22 @@ fn restore(away: &Away, has_returned: bool) -> io::Result<bool> {
         .try_for_each(|logger| fence::queue_start(logger))?;
     if is_saved {
         Manager::System.start(RESUME_UNIT)?;
-        while !matches!(
-            word(
-                &properties(Some(RESUME_UNIT), "ActiveState")?,
-                "ActiveState"
-            ),
-            "inactive" | "failed"
-        ) {
-            thread::sleep(Duration::from_millis(200));
-        }
+        await_resume()?;
     }
     Ok(is_saved)
+}
+
+fn await_resume() -> io::Result<()> {
+    while !matches!(
+        word(
+            &properties(Some(RESUME_UNIT), "ActiveState")?,
+            "ActiveState"
+        ),
+        "inactive" | "failed"
+    ) {
+        thread::sleep(Duration::from_millis(200));
+    }
+    Ok(())
 }
 
 /// Gives this host its ports back, and starts the units that were not saved.
@@ -279,6 +299,7 @@ fn end_trip(agent: &Agent, away: &Away, is_saved: bool) -> io::Result<Outcome> {
     let lifted = Netlink.open().and_then(|mut kernel| kernel.lift_guard());
     lifted.map_err(io::Error::other)?;
     Away::reclaim_ports()?;
+    away.with_fences(Fence::remove)?;
     let mut outcome = Outcome::read()?.filter(|_| is_saved).unwrap_or_default();
     if is_saved && outcome.kept.is_empty() && outcome.lost.is_empty() {
         outcome.add_fault(format!(

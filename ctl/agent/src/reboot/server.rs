@@ -6,6 +6,7 @@ use crate::api::reboot::Via;
 use crate::plumbing;
 use nix::unistd::gethostname;
 use pmig_host::unit_name;
+use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::properties_of_each;
 use pmig_runtime::systemd::manager::word;
 use pmig_sys::command;
@@ -143,6 +144,12 @@ impl Description {
             }
         }
         paused.extend(timers_of_users(&services)?);
+        for unit in &paused {
+            // Once it is stopped, nothing can start it again.
+            if word(&properties(Some(unit), "Transient")?, "Transient") == "yes" {
+                lacking.push(format!("{unit}, which has no unit file"));
+            }
+        }
         let mut resolver = fs::read_to_string("/etc/resolv.conf")
             .unless_gone()?
             .unwrap_or_default();

@@ -141,7 +141,12 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
         Call::Changes(trip) => {
             let all = record_of(twin, trip, &[Stage::Owner])?.server.file_systems;
             let changes = twin.base().and_then(|base| twin.changes(&all, &base, &[]));
-            calls::send_changes(connection, &changes.map_err(failed)?)
+            let changes = changes.map_err(failed)?;
+            calls::send_changes(connection, &changes)?;
+            calls::send_changes(
+                connection,
+                &twin.changes_in_use(&all, &changes).map_err(failed)?,
+            )
         }
         Call::Detach(trip) => {
             let all = record_of(twin, trip, &[Stage::Owner])?.server.file_systems;
@@ -167,7 +172,7 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
             Err(failure)
         }
         Call::Discard(trip) => {
-            record_of(twin, trip, &[Stage::Returned])?;
+            record_of(twin, trip, &[Stage::Returned, Stage::Copy])?;
             calls::send(connection, twin.remove().map_err(failed)?)
         }
         Call::IsAway(trip) => {
