@@ -296,7 +296,7 @@ def conflicts() -> None:
         assert len(pmigctl(SERVER, "reboot --recall")["kept"]) == 3, journals()
         is_answered(times)
         echoes()
-    found = run(SERVER, f"cd /srv/site && grep . *; cat /var/log/site.log /opt/replaced /proc/{main_pid(SERVER, 'reader')}/fd/4").split()
+    found = run(SERVER, "cd /srv/site && grep . *; cat /var/log/site.log /opt/replaced /proc/$(pgrep -fx 'sleep infinity')/fd/4").split()
     files = "both:twin both.pmig-home:home edited:old edited.pmig-home:home home:home twin:twin"
     assert found == [*files.split(), "old", "twin", "home", "home", "old"], found
     assert main_pid(SERVER, REDIS) == pid and not pmigctl(SERVER, "status")["drained"]
