@@ -287,7 +287,7 @@ def conflicts() -> None:
         squat = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs; exec socat -u UDP6-RECV:7601 /dev/null"
         with changed(SERVER, f"({squat}) &>/dev/null & until ss -Hlun sport 7601 | grep .; do :; done", "pkill -f UDP6-RECV:"):
             code, answer = try_pmigctl(SERVER, "reboot --recall --prefer twin")
-            assert code == 1 and "runs on node3 again, since this host cannot restore socat" in str(answer), (answer, journals())
+            assert code == 10 and "runs on node3 again, since this host cannot restore socat" in str(answer), (answer, journals())
         is_answered(times)
         status = pmigctl(SERVER, "status")
         assert status["twin_on"] == "node3" and not is_active(SERVER, REDIS), status
