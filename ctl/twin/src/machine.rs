@@ -17,6 +17,7 @@ use nix::sched::CloneFlags;
 use pmig_host::unit_name;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::command;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -35,10 +36,13 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
 /// The program that the spare needs.
 pub const NSPAWN: &str = "/usr/bin/systemd-nspawn";
+/// The time for journald to write its last lines. systemd would wait 90 s for a process that ignores `SIGTERM`, while the work is frozen.
+const HALT_LIMIT: Duration = Duration::from_secs(3);
 /// The targets that any service pulls in.
 #[rustfmt::skip]
 const BOOT_TARGETS: [&str; 11] = [
@@ -125,30 +129,51 @@ impl Twin {
             .replace('\n', "; ")
     }
 
-    /// Lets it end all its processes at once, and not unit by unit. That suits one whose work is saved.
-    pub fn halt(&self) -> io::Result<()> {
-        let kill = [
-            "machinectl",
-            "kill",
-            "--kill-whom=leader",
-            "--signal=SIGRTMIN+13",
-            "--",
-            &self.name,
-        ];
-        command::run(&kill).map(drop)
-    }
-
-    /// Opens the file at `path` in the running twin, without following a symlink of its users. `O_PATH` is all that it allows.
-    pub fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
-        let leader = command::run(&[
+    /// Returns the PID of its systemd.
+    fn leader(&self) -> io::Result<u32> {
+        let show = [
             "machinectl",
             "show",
             "--value",
             "--property=Leader",
             "--",
             &self.name,
-        ])?;
-        let root = fs::File::open(procfs::path::of(leader.trim(), "root"))?;
+        ];
+        command::run(&show)?
+            .trim()
+            .parse()
+            .map_err(io::Error::other)
+    }
+
+    fn signal(&self, name: &str) -> io::Result<()> {
+        let signal = format!("--signal={name}");
+        command::run(&[
+            "machinectl",
+            "kill",
+            "--kill-whom=leader",
+            &signal,
+            "--",
+            &self.name,
+        ])
+        .map(drop)
+    }
+
+    /// Ends all its processes at once, and not unit by unit. Its work must be saved, and its engines and loggers stopped.
+    pub fn halt(&self) -> io::Result<()> {
+        let root = procfs::path::of(self.leader()?, "root");
+        self.signal("SIGRTMIN+13")?;
+        let has_ended = || fs::read_link(&root).is_err();
+        if Deadline::after(HALT_LIMIT).wait_until(Duration::from_millis(10), has_ended) {
+            return Ok(());
+        }
+        tracing::info!("a process of the twin does not end, and is killed");
+        self.signal("SIGKILL")
+            .or_else(|error| has_ended().then_some(()).ok_or(error))
+    }
+
+    /// Opens the file at `path` in the running twin, without following a symlink of its users. `O_PATH` is all that it allows.
+    pub fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
+        let root = fs::File::open(procfs::path::of(self.leader()?, "root"))?;
         let (flags, how) = (
             OFlags::PATH | OFlags::CLOEXEC,
             ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS,

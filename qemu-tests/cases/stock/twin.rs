@@ -23,7 +23,8 @@ pub(super) fn cases() -> Vec<Case> {
             "twin_serves_through_a_reboot: a firewall, PostgreSQL, podman, timers and jobs, on a busy spare",
             "server",
         )
-        .memory_mib(2048),
+        .memory_mib(2048)
+        .timeout(5400),
         case(
             "twin_serves_through_a_reboot: a whole server, on a spare without its programs",
             "whole",

@@ -95,10 +95,10 @@ pub(crate) fn leave_twin(
     };
     watched(stream, None, |cancel, observer| {
         let checks = |request: &_| save::plan(agent, request, Some(facts), cancel);
-        let engines = server::followers().map_err(system_error("the engines"))?;
+        let writers = server::writers().map_err(system_error("the engines and loggers"))?;
         save::run_current(agent, (&request, Ending::Stay), checks, cancel, observer)?;
         // The halt that follows keeps no order.
-        server::stop(&engines, false).map_err(system_error("the engines"))?;
+        server::stop(&writers, false).map_err(system_error("the engines and loggers"))?;
         Ok(Reply::Done)
     })
 }

@@ -62,10 +62,10 @@ fn active_units(user: Option<u32>, kinds: &str) -> io::Result<Vec<String>> {
     list_units(user, ["--state=active", &format!("--type={kinds}")])
 }
 
-/// Returns the active services of the host that keep state for the work, such as the container engines.
-pub(super) fn followers() -> io::Result<Vec<String>> {
+/// Returns the active services of the host that write for the work: its loggers, and those that follow it, such as the engines.
+pub(super) fn writers() -> io::Result<Vec<String>> {
     let mut units = active_units(None, "service")?;
-    units.retain(|unit| plumbing::follows_the_work(unit));
+    units.retain(|unit| plumbing::follows_the_work(unit) || LOGGERS.contains(&unit.as_str()));
     Ok(units)
 }
 
@@ -125,7 +125,8 @@ impl Description {
             )
         };
         lacking.extend(among(&LACKING));
-        let mut paused = followers()?;
+        let mut paused = services.clone();
+        paused.retain(|unit| plumbing::follows_the_work(unit));
         let names = Vec::from_iter(triggers.iter().map(String::as_str));
         for (trigger, found) in names.iter().zip(properties_of_each(&names, "Triggers")?) {
             // A socket that starts an instance for each client names none.
