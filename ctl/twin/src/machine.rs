@@ -207,15 +207,6 @@ impl Twin {
                 let stem = file.file_stem().unwrap_or_default().to_string_lossy();
                 // journalctl reads files of that name, and journald deletes them in their time.
                 if !stem.contains('@') {
-                    // Most of it is preallocated, and the work waits while it is sent.
-                    let mut dig = Command::new("fallocate");
-                    command::run_within(
-                        dig.arg("--dig-holes").arg(&file),
-                        "fallocate",
-                        command::LONG,
-                    )
-                    .inspect_err(|error| tracing::warn!(%error, "a journal is sent with its zeros"))
-                    .ok();
                     fs::rename(
                         &file,
                         file.with_file_name(format!("{stem}@{time:016x}-{:016x}.journal~", 0)),
