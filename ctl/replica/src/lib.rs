@@ -59,7 +59,7 @@
 //!
 //! # Limits
 //!
-//! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
+//! - The model takes about 260 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
 //! - Reading a file breaks a write lease on it, and fails for that in the last round. Rounds write back large files.
 //! - Where a direct write has failed with `EAGAIN` or `EFAULT` and is not retried, the replica may keep the old bytes.
 //!   write(2) leaves that range undefined.

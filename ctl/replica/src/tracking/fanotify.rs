@@ -2,7 +2,6 @@
 //! Finds the inodes and directory entries of trees that have changed.
 
 use super::polled::Polled;
-use crate::digest::Digest;
 use crate::digest::HashKey;
 use crate::inode::Inode;
 use pmig_sys::file_changes;
@@ -15,6 +14,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::io;
+use std::num::NonZeroU8;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -44,12 +44,15 @@ const LOCAL_FILE_SYSTEMS: [libc::c_long; 6] = [
 pub(crate) type NodeId = u32;
 
 /// A digest of an inode's device and file handle. Unlike the inode number, it is not reused.
+///
+/// One bit is fixed, so that an `Option` of it is no larger. The model has one for each inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct Identity(Digest);
+pub(crate) struct Identity(NonZeroU8, [u8; 15]);
 
 impl Identity {
     fn new(device: u64, handle: &[u8]) -> Self {
-        Self(HashKey([0; 32]).digest(&[&device.to_le_bytes(), handle].concat()))
+        let [first, rest @ ..] = HashKey([0; 32]).digest(&[&device.to_le_bytes(), handle].concat());
+        Self(NonZeroU8::MIN | first, rest)
     }
 
     pub(crate) fn of(inode: &Inode) -> io::Result<Self> {
