@@ -15,6 +15,9 @@ use crate::scenario::Supervisor;
 
 /// Lists where cases put the data of their services.
 const LIST_DATA: &str = "find /opt /root /srv -mindepth 1 -maxdepth 1 -user root ! -name '.*'";
+/// Cases share their servers, so the daemons' state differs by what has run before. An administrator would declare the same.
+const DECLARE_UNUSED: &str = r#"mkdir -p /etc/pmig/services.d
+    printf '[[service]]\nunits = ["*"]\nunused = ["/home", "/var/lib", "/var/mail", "/var/spool"]\n' >/etc/pmig/services.d/unused.toml"#;
 /// Ends the logins and jobs of the plain user, and removes his files.
 pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2>/dev/null
     rm -rf /home/user/*; find /tmp -mindepth 1 -user user -delete; true";
@@ -43,13 +46,14 @@ impl Cluster {
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
             // What earlier cases have left is not root's data, which a service with its own code might use.
             let disown = format!(
-                "{LIST_DATA} | grep -vxFf /var/cache/stock-data | xargs -rd '\\n' chown -h nobody"
+                "{LIST_DATA} | grep -vxFf /var/cache/stock-data | xargs -rd '\\n' chown -h nobody
+                find /root -mindepth 1 -maxdepth 1 -user nobody -exec rm -rf --one-file-system {{}} +"
             );
             self.in_each_guest(|_, guest| guest.run_ok(&disown))?;
             return Ok(Servers(self));
         }
         let install = format!(
-            "{LIST_DATA} >/var/cache/stock-data; {MASK_GENERATORS}; {}",
+            "{LIST_DATA} >/var/cache/stock-data; {MASK_GENERATORS}; {DECLARE_UNUSED}; {}",
             install_script()
         );
         self.in_each_guest(|index, guest| {

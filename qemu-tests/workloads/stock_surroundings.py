@@ -189,6 +189,22 @@ def computed_path() -> None:
         run(host, f"rm -f {page} {program}")
 
 
+def data_of_others() -> None:
+    """Root's own script may open any home and any database. Debian's daemons move beside those."""
+    program, declaration = "/usr/local/bin/auditor", "/etc/pmig/services.d/unused.toml"
+    write(0, program, "sleep 86400; opendir HOME, (getpwnam $_)[7] for qw(user redis)")
+    run(0, "runuser -u user -- cp /etc/hostname ~user/notes && systemctl start redis-server nginx && redis-cli save")
+    with custom_unit("auditor", f"ExecStart=/usr/bin/perl {program}"):
+        with changed(0, f"mv {declaration} /run", f"mv /run/unused.toml {declaration}"):
+            for lacking in ("/home/user/notes", "/var/lib/redis/dump.rdb"):
+                is_refused("auditor.service", {"data-unclaimed": f"(the destination lacks {lacking})"})
+            is_refused("nginx.service", {})
+            move("auditor", 0, "--leave-dir /home/user --leave-dir /var/lib/redis")
+        move("auditor", 1)
+        is_refused("auditor.service", {})
+    run(0, f"systemctl stop redis-server nginx && rm {program} /var/lib/redis/dump.rdb")
+
+
 def late_write() -> None:
     """A script writes and closes its first report after the survey."""
     program, report = "/usr/local/bin/latecomer", "/srv/reports/first"
@@ -266,6 +282,7 @@ def published_port(engine: str) -> None:
 
 if __name__ == "__main__":
     main(
-        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, computed_path, late_write, mail_server)}
+        {scenario.__name__: scenario for scenario in (firewalls, sets_and_nat, rootless, local_peer, neighbour, application, mail_server)}
+        | {scenario.__name__: scenario for scenario in (computed_path, data_of_others, late_write)}
         | {f"published_{engine}": partial(published_port, engine) for engine in DEFAULT_DROP}
     )

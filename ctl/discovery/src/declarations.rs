@@ -25,6 +25,9 @@ pub(crate) struct Declaration {
     pub(crate) data: Vec<PathBuf>,
     #[serde(default)]
     pub(crate) configuration: Vec<PathBuf>,
+    /// What its own code does not use, and the destination need not have.
+    #[serde(default)]
+    pub(crate) unused: Vec<PathBuf>,
     /// The TCP port to which its clients connect by default.
     pub(crate) port: Option<u16>,
     /// Whether it runs code that no package has, as an application server does.
@@ -61,6 +64,7 @@ fn parse(text: &str, file: &Path) -> io::Result<Vec<Declaration>> {
     for service in &document.service {
         let paths = service.data.iter().chain(&service.configuration);
         if let Some(path) = paths
+            .chain(&service.unused)
             .chain(&service.maildrop)
             .chain(&service.inode_keyed)
             .find(|path| path.is_relative())

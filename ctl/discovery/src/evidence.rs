@@ -17,16 +17,26 @@ use std::io::Read;
 use std::path::Path;
 use std::path::PathBuf;
 
+/// What tells of a service's paths, and stays the same during its migration.
+#[derive(Clone, Default)]
+pub(crate) struct Hints {
+    /// See [`crate::surroundings::References`].
+    pub(crate) scripted: BTreeSet<PathBuf>,
+    /// See [`crate::declarations::Declaration`].
+    pub(crate) unused: Vec<PathBuf>,
+    /// What related services claim, and its own code does not name.
+    pub(crate) of_rivals: Vec<PathBuf>,
+    /// See [`crate::Overrides::visits_since`].
+    pub(crate) visits_since: Option<i64>,
+}
+
 /// What is known of a running service.
 pub(crate) struct Evidence<'a> {
     pub(crate) lists: &'a Lists,
     pub(crate) service: &'a Service<'a>,
     /// See [`crate::surroundings::References`].
     pub(crate) has_own_code: bool,
-    /// Likewise.
-    pub(crate) scripted: BTreeSet<PathBuf>,
-    /// See [`crate::Overrides::visits_since`].
-    pub(crate) visits_since: Option<i64>,
+    pub(crate) hints: Hints,
     staying: &'a [Process],
     /// Its programs that no package has, and their contents once those are needed.
     programs: Vec<(File, OnceCell<io::Result<Vec<u8>>>)>,
@@ -60,8 +70,7 @@ impl<'a> Evidence<'a> {
             lists,
             service,
             has_own_code,
-            scripted: BTreeSet::new(),
-            visits_since: None,
+            hints: Hints::default(),
             staying,
             programs,
             held,
@@ -85,7 +94,10 @@ impl<'a> Evidence<'a> {
 
     /// Returns whether it is from before a visit, so that the file is this host's own.
     pub(crate) fn precedes_visit(&self, mtime: i64) -> bool {
-        self.visits_since.is_some_and(|arrival| mtime < arrival) && !self.is_recent(mtime)
+        self.hints
+            .visits_since
+            .is_some_and(|arrival| mtime < arrival)
+            && !self.is_recent(mtime)
     }
 
     /// Returns whether `directory` has the name of the unit.
@@ -101,9 +113,18 @@ impl<'a> Evidence<'a> {
             .any(|process| process.has_written)
     }
 
-    /// Returns whether nothing speaks against its own code using `path`, which it may have computed.
-    pub(crate) fn may_be_its(&self, path: &Path) -> bool {
-        let is_anothers = |process: &Process| {
+    /// Returns whether it has own code, which may compute `path`.
+    pub(crate) fn may_use(&self, path: &Path) -> bool {
+        self.has_own_code && !self.hints.unused.iter().any(|top| path.starts_with(top))
+    }
+
+    pub(crate) fn is_of_rival(&self, path: &Path) -> bool {
+        self.hints.of_rivals.iter().any(|top| path.starts_with(top))
+    }
+
+    /// Returns whether a process that stays accounts for `path`.
+    pub(crate) fn is_anothers(&self, path: &Path) -> bool {
+        let accounts = |process: &Process| {
             let unit = process
                 .unit
                 .as_deref()
@@ -115,12 +136,14 @@ impl<'a> Evidence<'a> {
                     .chain(&process.program)
                     .any(|file| file.starts_with(path))
         };
-        self.has_own_code && !self.staying.iter().any(is_anothers)
+        self.staying.iter().any(accounts)
     }
 
     /// Returns whether its own code names `path`: a program contains that, or a script has it or a directory around it.
     pub(crate) fn names(&self, path: &Path) -> bool {
-        path.ancestors().any(|above| self.scripted.contains(above)) || self.is_compiled_in(path)
+        path.ancestors()
+            .any(|above| self.hints.scripted.contains(above))
+            || self.is_compiled_in(path)
     }
 
     /// Returns whether its programs contain `path`. One that cannot be read may.

@@ -4,6 +4,7 @@
 use crate::changes::Changes;
 use crate::dpkg::Lists;
 use crate::evidence::Evidence;
+use crate::evidence::Hints;
 use crate::host::on_host;
 use crate::host::Host;
 use crate::layout::may_hold_data;
@@ -34,8 +35,7 @@ pub(crate) struct Search {
     pub(crate) properties: Properties,
     pub(crate) staying: Vec<Process>,
     pub(crate) has_own_code: bool,
-    pub(crate) scripted: BTreeSet<PathBuf>,
-    pub(crate) visits_since: Option<i64>,
+    pub(crate) hints: Hints,
     /// The files that the destination compares.
     pub(crate) compared: Vec<StayingFile>,
 }
@@ -95,8 +95,7 @@ impl LateWrites {
         };
         let (lists, staying) = (&search.lists, &search.staying);
         let mut evidence = Evidence::new(host, lists, &service, staying, search.has_own_code)?;
-        evidence.scripted = search.scripted.clone();
-        evidence.visits_since = search.visits_since;
+        evidence.hints = search.hints.clone();
         let known = Vec::from_iter(self.known.iter().map(PathBuf::as_path));
         let now = unclaimed::of_service(host, &evidence, &known, &|path| touches(&changed, path))?;
 

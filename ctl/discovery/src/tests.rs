@@ -883,11 +883,7 @@ fn the_names_of_logins_plumbing_and_archives_clear_nothing_elsewhere() {
 #[ignore = "needs root"]
 fn the_files_of_its_user_are_compared_for_own_code() {
     let mut host = Fixture::new();
-    host.create(
-        0,
-        "/root/.psql_history /root/.ssh/authorized_keys /opt/app.tar.gz /srv/other/1",
-    );
-    host.start("other.service", &[0], &[]);
+    host.create(0, "/root/.psql_history /root/.ssh/authorized_keys");
     host.start("packaged.service", &[0], &[]);
     host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());
     assert_eq!(compared(&host.discover("own.service")), [""; 0]);
@@ -938,50 +934,81 @@ fn files_of_other_users_are_compared_even_before_they_are_used() {
         fs::set_permissions(host.place(path), closed.clone()).expect("a mode");
     }
     host.start("own.service", &[WWW], &[STARTED]).program = Some("/usr/bin/own".into());
-    assert_eq!(
-        compared(&host.discover("own.service")),
-        ["/home/ann", "/srv/assets"]
-    );
-    host.mounts[0].options.push("noatime".into());
-    assert_eq!(
-        compared(&host.discover("own.service")),
-        [
-            "/home/ann",
-            "/srv/assets",
-            "/srv/old.tar",
-            "/var/lib/tables"
-        ]
-    );
+    host.create(DB, "/srv/of-group/1");
+    fs::set_permissions(
+        host.place("/srv/of-group/1"),
+        fs::Permissions::from_mode(0o660),
+    )
+    .expect("a mode");
+    host.create(0, "/var/lib/db/of-the-system");
+    let open = [
+        "/home/ann",
+        "/srv/assets",
+        "/srv/old.tar",
+        "/var/lib/db",
+        "/var/lib/tables",
+    ];
+    let found = host.discover("own.service");
+    assert_eq!(compared(&found), open);
+    assert_eq!(found.references.files.len(), open.len());
+    let member = host.start("member.service", &[WWW], &[STARTED]);
+    (member.program, member.gids) = (Some("/usr/bin/own".into()), vec![WWW, DB]);
+    assert!(compared(&host.discover("member.service")).contains(&"/srv/of-group"));
 }
 
 #[test]
 #[ignore = "needs root"]
-fn what_own_code_names_is_compared_whoever_accounts_for_it() {
+fn the_own_code_of_root_may_compute_the_path_of_any_data() {
     let mut host = web_server();
     host.install("db", "", "/var/lib/db/");
     host.create(DB, "/var/lib/db/1 /var/spool/old/1 /srv/old.tar");
     host.create(WWW, "/var/lib/web/1");
     host.create(1000, "/home/ann/1");
+    fs::set_permissions(host.place("/home/ann"), fs::Permissions::from_mode(0o700))
+        .expect("a mode");
+    host.start("db.service", &[DB], &[]).written = vec!["/var/lib/db/1".into()];
     host.write("/usr/bin/own", "\0");
-    host.start("own.service", &[0], &[]).program = Some("/usr/bin/own".into());
-    assert_eq!(compared(&host.discover("own.service")), [""; 0]);
-    host.write(
-        "/usr/bin/own",
-        "\0/home/ann/%s\0/var/lib/db\0/srv/old.tar\0/var/lib/web",
-    );
-    assert_eq!(
-        compared(&host.discover("own.service")),
-        ["/home/ann", "/srv/old.tar", "/var/lib/db", "/var/lib/web"]
-    );
-    host.write(
-        "/usr/local/bin/backup.sh",
-        "tar cf - /var/lib/$1 /var/spool",
-    );
+    let all = [
+        "/home/ann",
+        "/srv/old.tar",
+        "/var/lib/db",
+        "/var/lib/web",
+        "/var/spool/old",
+    ];
+    // A worker leaves root's rights to its parent.
+    for (unit, uids) in [("own.service", &[0][..]), ("hub.service", &[1001, 0])] {
+        host.start(unit, uids, &[]).program = Some("/usr/bin/own".into());
+        let found = host.discover(unit);
+        assert_eq!(
+            compared(&found)
+                .into_iter()
+                .filter(|path| *path != "/var/www")
+                .collect::<Vec<_>>(),
+            all
+        );
+    }
+    let unused = "[[service]]\nunits = ['*']\nunused = ['/home', '/var']";
+    host.write("/etc/pmig/services.d/unused.toml", unused);
+    assert_eq!(compared(&host.discover("own.service")), ["/srv/old.tar"]);
+    assert!(summary(&host.discover("web.service")).contains(&"Moved /var/lib/web".into()));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn what_root_keeps_for_a_package_is_compared_for_code_that_names_it() {
+    let mut host = Fixture::new();
+    host.install("db", "", "/var/lib/db/");
+    host.install("geo", "", "/var/lib/geo/");
+    host.create(0, "/var/lib/db/1 /var/lib/geo/1");
+    host.write("/usr/bin/own", "\0/var/lib/geo/%s\0");
+    host.start("own.service", &[WWW], &[]).program = Some("/usr/bin/own".into());
+    assert_eq!(compared(&host.discover("own.service")), ["/var/lib/geo"]);
+    host.write("/usr/local/bin/backup.sh", "tar cf - /var/lib/$1");
     let command = r#"("/bin/sh", ["sh", "/usr/local/bin/backup.sh"], false)"#;
-    host.start("backup.service", &[0], &[("ExecStart", command)]);
+    host.start("backup.service", &[1001], &[("ExecStart", command)]);
     assert_eq!(
         compared(&host.discover("backup.service")),
-        ["/var/lib/db", "/var/lib/web", "/var/spool/old"]
+        ["/var/lib/db", "/var/lib/geo"]
     );
 }
 

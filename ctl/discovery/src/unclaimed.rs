@@ -19,6 +19,7 @@ use nix::libc;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::surroundings::StayingFile;
+use pmig_sys::xattr;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -47,8 +48,6 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
 ];
-/// For so long, the default mount option `relatime` records no further read of a file.
-const RELATIME_SECONDS: i64 = 24 * 3600;
 /// Packages list it, but the administrator fills it.
 const WEB_ROOT: &str = "/var/www";
 /// Only what a service's own account has written there counts.
@@ -62,8 +61,6 @@ const OF_A_LOGIN: [&str; 10] = [
     ".Xauthority", ".bash_logout", ".cache", ".face", ".lesshst", ".selected_editor", ".sudo_as_admin_successful", ".viminfo",
     ".wget-hsts", "authorized_keys",
 ];
-/// Marks the name of what an administrator has downloaded or packed, and left lying since before the service's start.
-const ARCHIVES: [&str; 5] = ["deb", "iso", "tar", "tgz", "zip"];
 
 /// An outermost directory or file that may be data.
 struct Area {
@@ -84,22 +81,18 @@ struct DataFile {
     uid: u32,
     bytes: u64,
     mtime: i64,
-    /// When it was last read, unless it has been written since.
-    read_at: Option<i64>,
     /// The rights of the [`Reader`], as the bits for others.
     rights: u32,
 }
 
 impl DataFile {
-    fn new(path: PathBuf, inode: &Metadata, reader: &Reader) -> Self {
-        let is_read = (inode.atime(), inode.atime_nsec()) > (inode.mtime(), inode.mtime_nsec());
+    fn new(host: &Host, path: PathBuf, inode: &Metadata, reader: &Reader) -> Self {
         Self {
+            rights: reader.rights(host, &path, inode),
             path,
             uid: inode.uid(),
             bytes: inode.len(),
             mtime: inode.mtime(),
-            read_at: is_read.then_some(inode.atime()),
-            rights: reader.rights(inode),
         }
     }
 
@@ -112,16 +105,24 @@ impl DataFile {
 #[derive(Default)]
 struct Reader {
     uids: BTreeSet<u32>,
+    gids: BTreeSet<u32>,
 }
 
 impl Reader {
-    /// A daemon that has unprivileged workers leaves its content to them.
-    fn of(service: &Service<'_>) -> Self {
-        let has_workers = service.processes.iter().any(|process| process.uid != 0);
+    /// A packaged daemon that has unprivileged workers leaves its content, and the administrator's code, to them.
+    fn of(evidence: &Evidence<'_>) -> Self {
+        let all = &evidence.service.processes;
+        let roots = Vec::from_iter(all.iter().filter(|process| process.uid == 0));
+        let mut programs = roots.iter().filter_map(|process| process.program.as_ref());
+        let has_own_root = evidence.has_own_code
+            && (roots.len() > 1
+                || !evidence.service.has_packaged_unit()
+                || programs.any(|program| evidence.lists.owners(program).is_empty()));
         let mut reader = Self::default();
-        for process in &service.processes {
-            if process.uid != 0 || !has_workers {
+        for process in all {
+            if process.uid != 0 || roots.len() == all.len() || has_own_root {
                 reader.uids.insert(process.uid);
+                reader.gids.extend(&process.gids);
             }
         }
         reader
@@ -132,15 +133,23 @@ impl Reader {
     }
 
     /// Returns the rights that it may have, as the bits for others. With an ACL, the group's bits are the most that anyone gets.
-    fn rights(&self, inode: &Metadata) -> u32 {
-        match self.is_root() || self.uids.contains(&inode.uid()) {
-            true => 0o7,
-            false => (inode.mode() | inode.mode() >> 3) & 0o7,
+    fn rights(&self, host: &Host, path: &Path, inode: &Metadata) -> u32 {
+        let (group, others) = (inode.mode() >> 3 & 0o7, inode.mode() & 0o7);
+        let may_have_acl = || {
+            let acl = xattr::value(&*host.reach(path), "system.posix_acl_access");
+            !matches!(acl, Ok(None))
+        };
+        if self.is_root() || self.uids.contains(&inode.uid()) {
+            0o7
+        } else if group & !others != 0 && (self.gids.contains(&inode.gid()) || may_have_acl()) {
+            group | others
+        } else {
+            others
         }
     }
 
-    fn may_enter(&self, directory: &Metadata) -> bool {
-        self.rights(directory) & libc::S_IXOTH != 0
+    fn may_enter(&self, host: &Host, path: &Path, directory: &Metadata) -> bool {
+        self.rights(host, path, directory) & libc::S_IXOTH != 0
     }
 
     /// Returns whether `uid` is an unprivileged one of its own.
@@ -237,14 +246,14 @@ impl Area {
             let counts = reader.is_account(uid)
                 || !self.is_scratch && inode.len() > 0 && (uid != 0 || !skips_root);
             if inode.is_dir() {
-                let is_reachable = is_reachable && reader.may_enter(&inode);
+                let is_reachable = is_reachable && reader.may_enter(host, &path, &inode);
                 pending.extend(
                     host.children(&path)?
                         .into_iter()
                         .map(|child| (child, is_reachable)),
                 );
             } else if inode.is_file() && counts {
-                let mut file = DataFile::new(path, &inode, reader);
+                let mut file = DataFile::new(host, path, &inode, reader);
                 file.rights *= u32::from(is_reachable || reader.is_account(uid));
                 self.files.push(file);
             }
@@ -260,11 +269,15 @@ impl Area {
     }
 
     /// Returns the directories above `file` that have nothing `known` in them, innermost first.
-    fn around<'a>(&self, file: &'a Path, known: &[&Path]) -> Vec<&'a Path> {
+    fn around<'a>(
+        &self,
+        file: &'a Path,
+        known: impl Iterator<Item = &'a Path> + Clone,
+    ) -> Vec<&'a Path> {
         let is_free = |directory: &&Path| {
             directory.starts_with(&self.path)
                 && !matches!(classify(directory), Class::Parent | Class::Communal)
-                && !known.iter().any(|path| path.starts_with(directory))
+                && !known.clone().any(|path| path.starts_with(directory))
         };
         file.ancestors().skip(1).take_while(is_free).collect()
     }
@@ -292,11 +305,20 @@ struct Judge<'a> {
 impl<'a> Judge<'a> {
     fn verdict(&self, file: &'a DataFile) -> io::Result<Verdict<'a>> {
         let evidence = self.evidence;
-        let around = self.area.around(&file.path, self.known);
+        // No directory around a file of the service has one of a rival.
+        let is_of_rival = evidence.is_of_rival(&file.path);
+        let of_rivals = evidence.hints.of_rivals.iter().filter(|_| !is_of_rival);
+        let known = self
+            .known
+            .iter()
+            .copied()
+            .chain(of_rivals.map(PathBuf::as_path));
+        let around = self.area.around(&file.path, known);
         let is_recent = evidence.is_recent(file.mtime);
         let runs_as_owner = evidence.service.runs_as(file.uid);
         let is_own = runs_as_owner || self.reader.uids.contains(&file.uid);
-        let claimed = match is_own {
+        let may_claim = is_own && !is_of_rival;
+        let claimed = match may_claim {
             false => None,
             true if runs_as_owner && !LOGIN_UIDS.contains(&file.uid) => {
                 self.claim_of_account(file, &around)?
@@ -312,26 +334,13 @@ impl<'a> Judge<'a> {
         let is_of_login = |name: &&str| {
             OF_A_LOGIN.contains(name) || name.starts_with('.') && name.ends_with("_history")
         };
-        let mut extensions = name_of(&file.path).split('.').skip(1);
-        let is_loose_archive =
-            around.is_empty() && extensions.any(|extension| ARCHIVES.contains(&extension));
-        let is_used = file.rights & libc::S_IWOTH != 0 && is_recent
-            || file.rights & libc::S_IROTH != 0 && self.may_have_read(file);
-        // Code that no package has may compute any path, at any later time, so no timestamp clears a file that it can open.
-        // Unless it names the area, the state of packages and daemons does not count, nor what only root's rights open in a home.
+        // Code that no package has may compute any path, at any later time, so nothing clears a file that it can open. Only what
+        // root keeps for a package is a part of the operating system, which differs on any two hosts.
         let is_reachable = file.rights & (libc::S_IROTH | libc::S_IWOTH) != 0;
-        // The state of a daemon that is stopped differs on any two hosts.
-        let is_of_daemon = !is_own
-            && file.uid != 0
-            && !LOGIN_UIDS.contains(&file.uid)
-            && self.area.path.starts_with("/var")
-            && !self.area.path.starts_with(WEB_ROOT);
-        let is_candidate = (is_used || !is_loose_archive && !is_of_daemon)
-            && (is_own
-                || is_reachable
-                    && (in_home.is_empty() || !self.reader.is_root())
-                    && !self.area.is_of_system(evidence.lists));
-        if !(self.area.is_named && is_reachable || is_candidate && evidence.may_be_its(innermost))
+        let is_of_system =
+            file.uid == 0 && !self.area.is_named && self.area.is_of_system(evidence.lists);
+        if !evidence.has_own_code
+            || !is_own && (!is_reachable || is_of_system)
             || file.is_empty()
             || in_home.iter().any(is_of_login)
             || evidence.precedes_visit(file.mtime)
@@ -341,28 +350,21 @@ impl<'a> Judge<'a> {
         // Each login writes hidden files in a home, and timers write in the directories of packages.
         let is_routine =
             in_home.iter().any(|name| name.starts_with('.')) || self.is_of_package(outermost)?;
-        Ok(
-            if is_own && is_recent && evidence.has_written() && !is_routine {
-                let is_home = self.is_home(innermost);
-                Verdict::InDoubt(if is_home { &file.path } else { innermost })
-            } else if self.area.is_scratch {
-                Verdict::Stays
-            } else if in_home.contains(&".ssh") {
-                // A copy of the directory would replace the destination's `authorized_keys`.
-                Verdict::Compared(&file.path)
-            } else {
-                Verdict::Compared(outermost)
-            },
-        )
-    }
-
-    /// Returns whether `file` may have been read since the service's start.
-    fn may_have_read(&self, file: &DataFile) -> bool {
-        let mount = self.host.mounts.holder(&file.path);
-        mount.is_some_and(|mount| mount.options.iter().any(|option| option == "noatime"))
-            || file
-                .read_at
-                .is_some_and(|time| self.evidence.is_recent(time + RELATIME_SECONDS))
+        let may_have_written = may_claim
+            && is_recent
+            && evidence.has_written()
+            && (self.area.is_named || !evidence.is_anothers(innermost));
+        Ok(if may_have_written && !is_routine {
+            let is_home = self.is_home(innermost);
+            Verdict::InDoubt(if is_home { &file.path } else { innermost })
+        } else if self.area.is_scratch || !evidence.may_use(&file.path) {
+            Verdict::Stays
+        } else if in_home.contains(&".ssh") {
+            // A copy of the directory would replace the destination's `authorized_keys`.
+            Verdict::Compared(&file.path)
+        } else {
+            Verdict::Compared(outermost)
+        })
     }
 
     /// Returns the components of `file` below the home of root or of a person, if it is in one.
@@ -490,7 +492,7 @@ fn system_areas(
             false => BTreeSet::new(),
         },
     };
-    let file = |(path, inode)| DataFile::new(path, &inode, reader);
+    let file = |(path, inode)| DataFile::new(host, path, &inode, reader);
     let area = |(path, files): (PathBuf, Vec<_>)| Area {
         is_packaged: !lists.owners(&path).is_empty(),
         is_scratch: false,
@@ -534,11 +536,13 @@ pub(crate) fn of_service(
 ) -> io::Result<Unclaimed> {
     let (lists, service) = (evidence.lists, evidence.service);
     let (mut claims, mut risks, mut files) = (Vec::<Claim>::new(), Vec::new(), Vec::new());
-    let reader = Reader::of(service);
+    let reader = Reader::of(evidence);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
         let mut above = path.ancestors();
-        !is_searched(path) || above.any(|above| claimed.contains(above.as_os_str()))
+        !is_searched(path)
+            || !evidence.may_use(path) && evidence.is_of_rival(path)
+            || above.any(|above| claimed.contains(above.as_os_str()))
     };
     let passes = if evidence.has_own_code { 2 } else { 1 };
     // Runtimes contain the names of /root and /tmp.
@@ -588,11 +592,11 @@ pub(crate) fn of_service(
         }
         unclaimed.retain(|path| !is_claimed(path));
         risks.extend(unclaimed.into_iter().map(files::risk));
-        if evidence.has_own_code
+        if evidence.may_use(&area.path)
             && area.is_complete == Some(false)
             && host
                 .lstat(&area.path)?
-                .is_some_and(|top| reader.may_enter(&top))
+                .is_some_and(|top| reader.may_enter(host, &area.path, &top))
         {
             risks.push(Found::at(
                 &DATA_UNCLAIMED,

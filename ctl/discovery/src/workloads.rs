@@ -8,6 +8,7 @@ use crate::discovered::Discovery;
 use crate::discovered::Overrides;
 use crate::doubt::Rival;
 use crate::evidence::Evidence;
+use crate::evidence::Hints;
 use crate::host::Host;
 use crate::items::Facts;
 use crate::late_writes::LateWrites;
@@ -81,19 +82,20 @@ pub(crate) fn service(
             &processes.staying,
             references.has_own_code,
         )?;
-        evidence.scripted = references.scripted.clone();
-        evidence.visits_since = overrides.visits_since;
-        let of_rivals = rivals
+        let declared = catalog
+            .declarations
             .iter()
-            .flat_map(|rival| &rival.claims)
-            .map(|claim| &claim.item)
-            .filter(|item| !evidence.names(&item.path));
-        let paths = discovery
-            .workload
-            .items
-            .iter()
-            .chain(of_rivals)
-            .map(|item| &item.path);
+            .filter(|entry| entry.covers(unit));
+        evidence.hints = Hints {
+            scripted: references.scripted.clone(),
+            unused: declared.flat_map(|entry| entry.unused.clone()).collect(),
+            of_rivals: Vec::new(),
+            visits_since: overrides.visits_since,
+        };
+        let of_rivals = rivals.iter().flat_map(|rival| &rival.claims);
+        let of_rivals = of_rivals.map(|claim| claim.item.path.clone());
+        evidence.hints.of_rivals = of_rivals.filter(|path| !evidence.names(path)).collect();
+        let paths = discovery.workload.items.iter().map(|item| &item.path);
         let known = Vec::from_iter(
             paths
                 .chain(&discovery.workload.left)
@@ -103,6 +105,7 @@ pub(crate) fn service(
         let changes = overrides.watches.then(|| Changes::watch(host));
         let changes = changes.transpose()?;
         let unclaimed = unclaimed::of_service(host, &evidence, &known, &|_| true)?;
+        let hints = evidence.hints.clone();
         let mut decided = Vec::from_iter(known.into_iter().map(PathBuf::from));
         if !unclaimed.claims.is_empty() {
             discovery = facts.settle([claims, unclaimed.claims].concat(), overrides)?;
@@ -122,8 +125,7 @@ pub(crate) fn service(
                 properties: service.properties,
                 staying: processes.staying.clone(),
                 has_own_code: references.has_own_code,
-                scripted: references.scripted.clone(),
-                visits_since: overrides.visits_since,
+                hints,
                 compared: unclaimed.files.clone(),
             };
             LateWrites::new(search, decided)

@@ -38,6 +38,11 @@ pub(super) fn cases() -> Vec<Case> {
             "computed_path",
         ),
         case(
+            "computed_path_is_compared: for root, a user's home and another service's state",
+            "data_of_others",
+        )
+        .fresh(),
+        case(
             "late_write_is_not_left_behind: a file that is written between the survey and the freeze",
             "late_write",
         ),
