@@ -12,7 +12,7 @@ use std::ops::Range;
 pub(crate) const BLOCK: u64 = 8192;
 /// The most that is read at once. It stays in the CPU's cache until it is sent.
 const CHUNK: u64 = 32 * BLOCK;
-static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+pub(crate) static ZEROS: [u8; CHUNK as usize] = [0; CHUNK as usize];
 
 pub(crate) type Digest = [u8; 16];
 /// Stands for contents that differ from all others.

@@ -48,7 +48,7 @@
 //! | `Start` | for each tree: `Entry` and `Digests` …, `Done` | once |
 //! | `Enter`, `Create`, `Link`, `Move`, `Remove` | | step 2 |
 //! | `CheckSpace` | `Changed` …, `Done` | step 3 |
-//! | `Enter`, `Select`, `Resize`, `Write`, `Punch`, `SetAttributes` | | step 4 |
+//! | `Enter`, `Select`, `Resize`, `Write`, `WriteZeros`, `Punch`, `SetAttributes` | | step 4 |
 //! | `Poll` | `Done`, which is read at the next `Poll` | every 64 MiB |
 //! | `End` | `Changed` …, `Done` | step 5 |
 //! | `Enter`, `Check` | | after `Changed`; the last round is then repeated once |

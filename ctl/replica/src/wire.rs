@@ -75,7 +75,7 @@ pub(crate) enum Request {
     Remove {
         name: Vec<u8>,
     },
-    /// Chooses the inode for the next four kinds of requests, and sets its `FS_*_FL` flags. The empty name is the directory.
+    /// Chooses the inode for the requests that change one, and sets its `FS_*_FL` flags. The empty name is the directory.
     Select {
         name: Vec<u8>,
         flags: u32,
@@ -103,6 +103,11 @@ pub(crate) enum Request {
     Check {
         name: Vec<u8>,
         digest: Digest,
+    },
+    /// Like `Write`, for so many bytes that are zero.
+    WriteZeros {
+        offset: u64,
+        length: u32,
     },
 }
 

@@ -7,6 +7,7 @@ use super::sync::Unsynced;
 use crate::attributes;
 use crate::digest;
 use crate::digest::HashKey;
+use crate::digest::ZEROS;
 use crate::error::Error;
 use crate::error::FileError;
 use crate::error::Result;
@@ -161,6 +162,11 @@ impl Replica {
         payload: &[u8],
         account: Option<&Account>,
     ) -> Result<(), FileError> {
+        if let Request::WriteZeros { offset, length } = *request {
+            let zeros = ZEROS.get(..length as usize);
+            let zeros = zeros.ok_or_else(|| Error::protocol("too many zeros"))?;
+            return self.apply(&Request::Write { offset }, zeros, account);
+        }
         if let (Request::Resize { .. } | Request::Write { .. } | Request::Punch { .. }, Some(inode)) =
             (request, &mut self.selected)
             && inode.is_open

@@ -249,15 +249,22 @@ fn send_delta(
                 Extent::Data(mut offset, mut data) => {
                     session.round.bytes_compared += data.len() as u64;
                     let numbered = (offset / BLOCK..).zip(data.chunks(BLOCK as usize));
-                    let differs: Vec<_> = numbered
-                        .map(|(block, bytes)| blocks.replace(block, session.key.digest(bytes)))
-                        .collect();
-                    for run in differs.chunk_by(bool::eq) {
+                    // For each block that differs, whether it is zero.
+                    let differences = Vec::from_iter(numbered.map(|(block, bytes)| {
+                        let differs = blocks.replace(block, session.key.digest(bytes));
+                        differs.then(|| digest::ZEROS.starts_with(bytes))
+                    }));
+                    for run in differences.chunk_by(Option::eq) {
                         let (bytes, rest) =
                             data.split_at(data.len().min(run.len() * BLOCK as usize));
                         let end = offset + bytes.len() as u64;
-                        if run[0] {
-                            send(session, &Request::Write { offset }, bytes)?;
+                        let length = bytes.len() as u32;
+                        match run[0] {
+                            Some(true) => {
+                                send(session, &Request::WriteZeros { offset, length }, &[])?
+                            }
+                            Some(false) => send(session, &Request::Write { offset }, bytes)?,
+                            None => {}
                         }
                         session.control.add_done(end - offset);
                         (offset, data) = (end, rest);

@@ -138,6 +138,21 @@ fn changes_from_outside_the_tree_arrive() -> TestResult {
 
 #[test]
 #[ignore = "needs root"]
+fn blocks_of_zeros_are_written_but_not_sent() -> TestResult {
+    let fixture = Fixture::new()?;
+    fs::write(fixture.source.join("log"), noise(0, 100 * 8192))?;
+    fixture.shell("cp -a . ../replica")?;
+    fs::write(
+        fixture.source.join("log"),
+        [vec![0; 500 * 8192], noise(1, 8192), vec![0; 9]].concat(),
+    )?;
+    let round = fixture.finish(fixture.start()?, &[])?;
+    assert!(round.bytes_transferred < 2 * 8192, "{round:?}");
+    fixture.shell("test $(du -k ../replica/log | cut -f1) -gt 4000")
+}
+
+#[test]
+#[ignore = "needs root"]
 fn an_earlier_copy_needs_only_deltas_and_content_decides() -> TestResult {
     let fixture = Fixture::new()?;
     fs::write(fixture.source.join("table"), noise(0, 800 * 8192))?;
