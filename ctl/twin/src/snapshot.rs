@@ -7,6 +7,7 @@ use crate::paths::Place;
 use pmig_host::paths::path_of;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::xattr;
+use rayon::prelude::*;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -16,6 +17,8 @@ use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 
 /// What a replica has in common with its original, besides the contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,15 +137,19 @@ impl Entry {
     }
 }
 
-/// Visits what is below `part` of the tree at `root`, but for the paths that `is_ignored`.
-fn walk(
+/// Selects paths relative to their tree.
+pub type Filter<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
+
+/// Returns what `visit` makes of each entry below `part` of the tree at `root`, but for the paths that `is_ignored`. The work waits
+/// for it, so it uses all CPUs.
+fn walk<T: Send>(
     root: &Path,
     part: &[u8],
-    is_ignored: &dyn Fn(&[u8]) -> bool,
-    mut visit: impl FnMut(&[u8], Entry),
-) -> io::Result<()> {
-    let mut pending = vec![part.to_vec()];
-    while let Some(mut path) = pending.pop() {
+    is_ignored: Filter<'_>,
+    visit: impl Fn(&[u8], Entry) -> Option<T> + Sync,
+) -> io::Result<Vec<T>> {
+    let list = |mut path: Vec<u8>| {
+        let (mut found, mut directories) = (Vec::new(), Vec::new());
         let names = match fs::read_dir(root.join(path_of(&path))) {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
             names => names.unless_gone()?,
@@ -161,30 +168,38 @@ fn walk(
             };
             let mut version = (inode.ino(), ctime_ns(&inode));
             if inode.is_dir() {
-                pending.push(path.clone());
+                directories.push(path.clone());
                 version = (0, 0);
             }
             let attributes = Attributes::of(&inode, &entry.path())?;
-            visit(
+            found.extend(visit(
                 &path,
                 Entry {
                     attributes,
                     version,
                 },
-            );
+            ));
+        }
+        Ok((found, directories))
+    };
+    let (mut all, mut level) = (Vec::new(), vec![part.to_vec()]);
+    while !level.is_empty() {
+        let lists: io::Result<Vec<_>> = level.par_drain(..).map(list).collect();
+        for (found, directories) in lists? {
+            all.extend(found);
+            level.extend(directories);
         }
     }
-    Ok(())
+    Ok(all)
 }
 
 impl Snapshot {
     /// Lists what is below `part` of the tree at `root`, but for the paths that `is_ignored`.
-    pub fn take(root: &Path, part: &[u8], is_ignored: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
-        let mut entries = Vec::<(Box<[u8]>, _)>::new();
-        walk(root, part, is_ignored, |path, entry| {
-            entries.push((path.into(), entry))
+    pub fn take(root: &Path, part: &[u8], is_ignored: Filter<'_>) -> io::Result<Self> {
+        let mut entries = walk(root, part, is_ignored, |path, entry| {
+            Some((Box::<[u8]>::from(path), entry))
         })?;
-        entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        entries.par_sort_unstable_by(|one, other| one.0.cmp(&other.0));
         Ok(Self(entries))
     }
 
@@ -223,25 +238,29 @@ impl Snapshot {
     pub fn changes(
         &self,
         root: &Path,
-        is_ignored: &dyn Fn(&[u8]) -> bool,
+        is_ignored: Filter<'_>,
         units: &BTreeSet<Vec<u8>>,
     ) -> io::Result<Vec<Change>> {
-        let (mut changes, mut is_seen) = (Vec::new(), vec![false; self.0.len()]);
+        let is_seen = Vec::from_iter(self.0.iter().map(|_| AtomicBool::new(false)));
         let change = |path: &[u8], [base, now]: [Option<Entry>; 2]| Change {
             path: path.to_vec(),
             base: base.map(|entry| entry.attributes),
             now: now.map(|entry| entry.attributes),
         };
-        walk(root, b"", is_ignored, |path, now| {
+        let mut changes = walk(root, b"", is_ignored, |path, now| {
             let index = self.0.binary_search_by(|(own, _)| (**own).cmp(path)).ok();
             let base = index.map(|index| {
-                is_seen[index] = true;
+                is_seen[index].store(true, Ordering::Relaxed);
                 self.0[index].1
             });
             let is_listed = base != Some(now) || is_in_unit(path, units);
-            changes.extend(is_listed.then(|| change(path, [base, Some(now)])));
+            is_listed.then(|| change(path, [base, Some(now)]))
         })?;
-        let deleted = self.0.iter().zip(is_seen).filter(|(_, is_seen)| !is_seen);
+        let deleted = self
+            .0
+            .iter()
+            .zip(is_seen)
+            .filter(|(_, is_seen)| !is_seen.load(Ordering::Relaxed));
         changes.extend(deleted.map(|((path, base), _)| change(path, [Some(*base), None])));
         changes.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         // A directory that changes meanwhile may list a name twice.
