@@ -72,6 +72,7 @@ LARGE = "find /usr/bin /usr/sbin /usr/lib /usr/libexec /usr/share -xdev -type f 
 USED = ("pmigctl bash ip nft tmux redis-server redis-cli systemctl journalctl logger tar sort find setpriv xtables-nft-multi"
         " /usr/lib/systemd/systemd{,-executor,-logind} dbus-daemon runuser rsync unsquashfs xz ss /usr/lib/podman/netavark")
 PROFILE = "profile tac /usr/bin/tac { file, deny /etc/hostname r, }"
+HAS_REPEATED = "journalctl --quiet --unit pmig-agent --grep 'has not got the work yet'"
 STATE_OF_SPARE = """systemctl list-units --plain --no-legend --all 'pmig*' '*machine-*' | cut -d' ' -f1; ip -brief link; ip neighbour show nud permanent
     nft --stateless list ruleset; ls -A /var/lib/pmig /run/pmig /sys/kernel/security/apparmor/policy/namespaces; grep -c pmig /proc/mounts; md5sum /etc/passwd; sysctl vm.swappiness"""
 
@@ -145,14 +146,14 @@ def is_answered(times: list[float] | list[int]) -> None:
 
 
 def timer(_spare: int, _: ExitStack) -> list[Check]:
-    """The system's and a user's fire only where the work is. A tick on the wrong host would be a conflict."""
+    """The system's and a user's fire only where the work is, though neither is enabled. A tick on the wrong host would be a conflict."""
     logs = {"system": "/srv/ticks", "user": "/home/user/ticks"}
     run(SERVER, "loginctl enable-linger user && systemctl start user@$(id -u user)")
     for manager, log in logs.items():
         unit, systemctl = f"/etc/systemd/{manager}/tick", "systemctl" if manager == "system" else "systemctl --user --machine user@"
         write(SERVER, f"{unit}.service", f"[Service]\nType=oneshot\nExecStart=-sh -c 'systemd-detect-virt -c >>{log}'\n")
-        write(SERVER, f"{unit}.timer", "[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1s\n[Install]\nWantedBy=timers.target\n")
-        run(SERVER, f"{systemctl} daemon-reload && {systemctl} enable --now tick.timer && {systemctl} start tick")
+        write(SERVER, f"{unit}.timer", "[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1s\n")
+        run(SERVER, f"{systemctl} daemon-reload && {systemctl} start tick.timer tick")
 
     def has_followed(host: int) -> None:
         for log in logs.values():
@@ -215,7 +216,7 @@ def reboots(parts: list[Part]) -> None:
     run(SERVER, f"echo 'unixsocket {SOCKET}' >>/etc/redis/redis.conf")
     with ExitStack() as stack:
         checks = [check for part in parts for check in part(0, stack)]
-        command, profiles = departure(SCRIPTS if parts == [redis] else ""), run(SERVER, PROFILES)
+        command, profiles = departure(SCRIPTS if parts == [redis, timer] else ""), run(SERVER, PROFILES)
         before, times = run(SPARE, STATE_OF_SPARE), stack.enter_context(pings())
         ask("show", SERVER, "node2# pmigctl reboot --via node3")
         ask("upgrade-by", SERVER, f"{command} &>{OUTPUT} || {{ cat {OUTPUT}; false; }}")
@@ -238,7 +239,7 @@ def reboots(parts: list[Part]) -> None:
         in_twin("logger --tag twin a line")
         assert run(SPARE, f"runuser -u user -- ls {TWINS} /run/pmig/twins/node2 2>&1 | grep -c denied") == "2"
         # Guests lack kmod-static-nodes, and Incus gives its containers /dev/net/tun.
-        run(SERVER, "modprobe tun && touch /run/may-return && systemctl start pmig-return")
+        run(SERVER, "modprobe tun && systemctl stop user@\\* && touch /run/may-return && systemctl start pmig-return")
         outcome = await_return()
         assert outcome["kept"] and not (outcome["lost"] or outcome["faults"] or outcome["set_aside"]), (outcome, journals())
         assert run(SERVER, "ss -Htn state time-wait src 127.0.0.1:6379") == ""
@@ -284,11 +285,19 @@ def conflicts() -> None:
         assert code == 4 and "has the twin's /srv/site/edited open" in answer["error"]["message"], answer
         is_answered(times)
         # In the cgroup of the plumbing, it is no work.
-        squat = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs; exec socat -u UDP6-RECV:7601 /dev/null"
-        with changed(SERVER, f"({squat}) &>/dev/null & until ss -Hlun sport 7601 | grep .; do :; done", "pkill -f UDP6-RECV:"):
+        aside = "echo $BASHPID >/sys/fs/cgroup/init.scope/cgroup.procs"
+        squat = f"({aside}; exec socat -u UDP6-RECV:7601 /dev/null) &>/dev/null & until ss -Hlun sport 7601 | grep .; do :; done"
+        # The first attempt to give the work back finds the spare cut off.
+        cut = (
+            "until test -e /run/pmig/trial; do sleep 0.1; done;"
+            " nft 'table ip cut { chain out { type filter hook output priority 0; tcp dport 7788 reject; }; }';"
+            f" until {HAS_REPEATED}; do sleep 1; done; nft delete table ip cut"
+        )
+        with changed(SERVER, f"({aside}; {cut}) &>/dev/null & {squat}", "pkill -f UDP6-RECV:"):
             code, answer = try_pmigctl(SERVER, "reboot --recall --prefer twin")
             assert code == 10 and "runs on node3 again, since this host cannot restore socat" in str(answer), (answer, journals())
         is_answered(times)
+        run(SERVER, HAS_REPEATED)
         status = pmigctl(SERVER, "status")
         assert status["twin_on"] == "node3" and not is_active(SERVER, REDIS), status
         assert status["reboot"]["set_aside"] == ["/srv/site/both.pmig-home", "/srv/site/edited.pmig-home"], status
@@ -300,6 +309,11 @@ def conflicts() -> None:
     files = "both:twin both.pmig-home:home edited:old edited.pmig-home:home home:home twin:twin"
     assert found == [*files.split(), "old", "twin", "home", "home", "old"], found
     assert main_pid(SERVER, REDIS) == pid and not pmigctl(SERVER, "status")["drained"]
+    leave(command)
+    with changed(SERVER, squat, "pkill -f UDP6-RECV:"):
+        code, answer = try_pmigctl(SERVER, "reboot --recall --force")
+    assert code != 0 and len(answer["kept"]) == 2 and "socat" in answer["lost"][0]["name"], (answer, journals())
+    assert main_pid(SERVER, REDIS) == pid and "twin_on" not in pmigctl(SERVER, "status")
 
 
 def refusals() -> None:
@@ -327,6 +341,16 @@ def refusals() -> None:
         assert codes(refuses("")) == {"twin-account"}
     with changed(SPARE, "mv /usr/bin/systemd-nspawn{,.off}", "mv /usr/bin/systemd-nspawn{.off,}"):
         assert "apt install systemd-container" in refuses("")["error"]["message"]
+    before = run(SPARE, STATE_OF_SPARE.replace(" /var/lib/pmig ", " "))
+    message = refuses("--leave-dir /usr/lib/systemd/systemd")["error"]["message"]
+    assert "the twin does not boot" in message and "on this host again" not in message, message
+    # The command is interrupted while the twin waits for the work.
+    run(SERVER, f"systemd-run --quiet --unit pmig-asks --collect bash -c {shlex.quote(f'{command} --no-reboot'.replace('$', '$$'))}")
+    run(SPARE, "until test -e /run/pmig/twins/node2/shared/units; do sleep 0.1; done")
+    run(SERVER, "systemctl stop pmig-asks")
+    until(SPARE, "test ! -e /run/pmig/twins")
+    until(SERVER, f"test ! -e {AWAY} -a ! -e /var/lib/pmig/reboot")
+    assert (main_pid(SERVER, REDIS), run(SPARE, STATE_OF_SPARE.replace(" /var/lib/pmig ", " "))) == (pid, before)
     with pings() as times:
         message = refuses("--leave-dir /usr/bin/redis-check-rdb")["error"]["message"]
         assert "the twin has not taken the work" in message and "on this host again" in message, message
@@ -489,7 +513,7 @@ def waits() -> None:
 if __name__ == "__main__":
     main(
         {
-            "one_service": partial(reboots, [redis]),
+            "one_service": partial(reboots, [redis, timer]),
             "whole": partial(reboots, [small_spare, redis, *WHOLE_SERVER, minutes]),
             "server": partial(reboots, [busy_spare, firewall, redis, database, podman, timer, tmux, temporary_file, outgoing]),
         }

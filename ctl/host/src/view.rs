@@ -41,6 +41,24 @@ pub fn is_covered(path: &[u8]) -> bool {
     HOST.iter().any(|own| is_below(path, own.to_bytes()))
 }
 
+/// Returns whether a directory of `PATH` has `program` on the host.
+pub fn has_program(program: &str) -> io::Result<bool> {
+    let path = std::env::var_os("PATH").unwrap_or("/bin:/usr/bin".into());
+    for directory in std::env::split_paths(&path) {
+        match on_host(&directory.join(program)).try_exists() {
+            Ok(false) => {}
+            // execvp(3) skips these too.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::PermissionDenied | ErrorKind::NotADirectory
+                ) => {}
+            found => return found,
+        }
+    }
+    Ok(false)
+}
+
 /// Returns a path that resolves to the host's `path` from any mount namespace. The agent's main thread always stays in
 /// the host's.
 pub fn on_host(path: &Path) -> PathBuf {

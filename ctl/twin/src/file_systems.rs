@@ -20,9 +20,10 @@ pub const STATE: &str = "/var/lib/pmig";
 /// The entry of each tree in which the way back stages its files.
 pub const STAGING: &str = ".pmig-twin";
 /// What belongs to a running host. The saved work has the files of `/tmp`, and the twin is no member of the cluster.
-const OF_THE_HOST: [&str; 5] = [
+const OF_THE_HOST: [&str; 6] = [
     "/boot",
     "/etc/pmig/trust",
+    "/etc/resolv.conf",
     "/tmp",
     "/usr/lib/modules",
     "/var/log/journal",

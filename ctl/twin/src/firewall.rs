@@ -3,6 +3,7 @@
 //!
 //! Netlink would not do: the kernel does not report for which protocol iptables has written a rule.
 
+use pmig_host::view;
 use pmig_sys::command;
 use pmig_sys::command::Helper;
 use pmig_sys::gone::UnlessGone;
@@ -10,7 +11,6 @@ use pmig_sys::procfs;
 use pmig_sys::stored::Stored;
 use serde::Deserialize;
 use serde::Serialize;
-use std::env;
 use std::io;
 use std::io::Seek;
 use std::io::Write;
@@ -25,15 +25,9 @@ pub struct Firewall {
 
 impl Stored for Firewall {}
 
-/// Returns whether a directory of `PATH` has `program`.
-pub fn is_installed(program: &str) -> bool {
-    let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path).any(|directory| directory.join(program).is_file())
-}
-
 /// Runs a command. A host that lacks it has no rules of its kind.
 fn dump(words: &[&str]) -> io::Result<String> {
-    match is_installed(words[0]) {
+    match view::has_program(words[0])? {
         true => command::run(words),
         false => Ok(String::new()),
     }

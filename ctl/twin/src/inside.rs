@@ -3,6 +3,9 @@
 
 use nix::mount::mount;
 use nix::mount::MsFlags;
+use nix::sys::inotify::AddWatchFlags;
+use nix::sys::inotify::InitFlags;
+use nix::sys::inotify::Inotify;
 use std::fs;
 use std::io;
 use std::io::Read;
@@ -20,6 +23,10 @@ pub const FIREWALL: &str = "firewall.json";
 pub const HOSTNAME: &str = "hostname";
 /// The timers and path units of users, one in each line. They arrive fenced.
 pub const USER_UNITS: &str = "user-units";
+/// Exists once the twin has booted as far as it can without the work.
+pub const READY: &str = "ready";
+/// Exists once it owns the work, and this directory has all that it needs for that.
+pub(crate) const OWNS: &str = "owns";
 /// Exists while the server can still take its work back as it has left.
 pub(crate) const TRIAL: &str = "trial";
 /// Exists once it has booted without saved work, and has started the services from their data.
@@ -41,6 +48,22 @@ pub enum Gate {
 /// Returns the path of an entry of the shared directory, as the twin sees it.
 pub fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)
+}
+
+/// Returns once `file` exists.
+pub(crate) fn await_file(file: &Path) -> io::Result<()> {
+    let watcher = Inotify::init(InitFlags::IN_CLOEXEC)?;
+    watcher.add_watch(file.parent().unwrap_or(file), AddWatchFlags::IN_CREATE)?;
+    while !file.try_exists()? {
+        watcher.read_events()?;
+    }
+    Ok(())
+}
+
+/// Tells the spare that this twin has booted, and returns once it owns the work.
+pub fn await_work() -> io::Result<()> {
+    fs::write(path(READY), "")?;
+    await_file(&path(OWNS))
 }
 
 /// Lets containers with a user namespace mount procfs. The kernel wants a mount of it that nothing covers, and systemd-nspawn

@@ -4,14 +4,19 @@
 //! The twin shares the spare's kernel, and must start no second copy of anything. So its boot starts only what is listed here: the
 //! targets of systemd lose their other dependencies, while each unit stays enabled and can be started.
 //!
+//! It boots while the server still runs the work, and waits with its agent until it owns that. Until then it is deaf and mute on the
+//! network, and writes only to what the replication leaves out.
+//!
 //! It has no user namespace. Only root of the initial one can open `/proc/PID/map_files`, as a checkpoint does (fs/proc/base.c), and
 //! see the `trusted.` attributes that the layers of the server's containers have (fs/xattr.c).
 
 use crate::apparmor::SECURITYFS;
+use crate::file_systems::STATE;
 use crate::file_systems::USED_BY_THE_SPARE;
 use crate::inside;
 use crate::segment;
 use crate::store::Record;
+use crate::store::Stage;
 use crate::store::Twin;
 use nix::sched::CloneFlags;
 use pmig_host::unit_name;
@@ -50,8 +55,8 @@ const BOOT_TARGETS: [&str; 11] = [
 ];
 /// What they still start. If binfmt_misc were mounted, the twin's shutdown would erase the spare's rules.
 #[rustfmt::skip]
-const STARTED: [&str; 15] = [
-    "dbus.socket", "dev-hugepages.mount", "dev-mqueue.mount", "pmig-guard.service",
+const STARTED: [&str; 14] = [
+    "dbus.socket", "dev-hugepages.mount", "dev-mqueue.mount",
     "sys-fs-fuse-connections.mount", "sys-kernel-config.mount", "sys-kernel-debug.mount", "sys-kernel-tracing.mount",
     "systemd-journal-flush.service", "systemd-journald-dev-log.socket", "systemd-journald.service", "systemd-journald.socket",
     "systemd-sysctl.service", "systemd-tmpfiles-setup.service", "systemd-userdbd.socket",
@@ -69,12 +74,16 @@ const COMMANDS: [(&str, &str); 2] = [
 ];
 /// The server's containers need these, which would not start in a container.
 const NOT_IN_CONTAINERS: [&str; 2] = ["incus-lxcfs", "lxcfs"];
-/// Nothing runs in a twin that lacks its firewall.
+/// These follow [`ENTER`], and so do the server's loggers. logind starts the services of users.
+const OF_THE_OWNER: [&str; 3] = [
+    "pmig-resume.service",
+    "systemd-logind.service",
+    "systemd-user-sessions.service",
+];
+/// Nothing runs in a twin that lacks its firewall, or does not own the work.
 const ENTER: &str = "[Unit]
-Description=Load the server's firewall
-DefaultDependencies=no
-After=systemd-sysctl.service
-Before=pmig-guard.service sysinit.target
+Description=Wait for the server's work
+After=pmig-agent.service
 FailureAction=exit-force
 [Service]
 Type=oneshot
@@ -92,12 +101,34 @@ impl Twin {
         format!("pmig-twin-switch@{}.service", self.name)
     }
 
-    /// Starts it and its switch, unless they run. Its boot goes on afterwards.
+    /// Starts it and its switch, unless they run. Its boot goes on afterwards, up to [`inside::READY`] unless it owns the work.
     pub fn start(&self) -> io::Result<()> {
         if !self.is_running()? {
             stored::remove(&self.shared(inside::OUTCOME))?;
         }
         command::run(&["systemctl", "start", "--", &self.unit()]).map(drop)
+    }
+
+    /// Lets its boot and its switch go on, now or once they have started. `record` must be durable.
+    pub fn admit(&self, Record { server, .. }: &Record) -> io::Result<()> {
+        stored::create_private_directory(&self.shared("units"))?;
+        if !self.has_run()? {
+            fs::write(self.shared(inside::TRIAL), "")?;
+        }
+        let (of_system, of_users) = (server.work.iter().map(String::as_str))
+            .partition::<Vec<_>, _>(|unit| unit_name::split(unit).0.is_none());
+        fs::write(self.shared(inside::USER_UNITS), of_users.join("\n"))?;
+        let work = format!(
+            "[Unit]\nDescription=The server's work\nWants={}\n",
+            of_system.join(" ")
+        );
+        fs::write(self.shared("units").join(inside::WORK_TARGET), work)?;
+        fs::write(self.shared(inside::OWNS), "")
+    }
+
+    /// Returns whether it has been started since it was last unplugged.
+    pub fn is_plugged(&self) -> io::Result<bool> {
+        self.runtime.try_exists()
     }
 
     /// Returns whether it runs, or is about to.
@@ -226,13 +257,13 @@ impl Twin {
 
     /// Becomes systemd-nspawn for it. It returns only with an error.
     pub fn boot(&self) -> io::Result<()> {
-        let record = self.owner()?;
+        let record = self.bootable()?;
         let (server, shared) = (&record.server, self.shared(""));
-        inside::set_gate_at(&self.shared(inside::SWITCH), inside::Gate::Closed)?;
-        if !self.has_run()? {
-            fs::write(self.shared(inside::TRIAL), "")?;
-        }
         self.write_units(&record)?;
+        if record.stage == Stage::Owner {
+            self.admit(&record)?;
+            inside::set_gate_at(&self.shared(inside::SWITCH), inside::Gate::Closed)?;
+        }
         server
             .firewall
             .store(&self.shared(inside::FIREWALL), Durability::Volatile)?;
@@ -304,7 +335,7 @@ impl Twin {
             .exec())
     }
 
-    fn write_units(&self, Record { server, .. }: &Record) -> io::Result<()> {
+    fn write_units(&self, Record { server, stage, .. }: &Record) -> io::Result<()> {
         let units = self.shared("units");
         fs::remove_dir_all(&units).unless_gone()?;
         let write = |name: &str, text: &str| {
@@ -312,23 +343,22 @@ impl Twin {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::write(path, text)
         };
-        let plumbing = server.plumbing.join(" ");
+        let waiting = format!("{} {}", OF_THE_OWNER.join(" "), server.plumbing.join(" "));
         write(
             "pmig-twin.target",
             &format!(
-                "[Unit]\nDescription=Twin\nRequires=pmig-twin-enter.service basic.target\n\
-                 Wants=pmig-agent.service pmig-resume.service systemd-logind.service systemd-user-sessions.service {plumbing}\n"
+                "[Unit]\nDescription=Twin\nRequires=pmig-twin-enter.service basic.target\nWants=pmig-agent.service {waiting}\n"
             ),
         )?;
-        let (of_system, of_users) = (server.work.iter().map(String::as_str))
-            .partition::<Vec<_>, _>(|unit| unit_name::split(unit).0.is_none());
-        fs::write(self.shared(inside::USER_UNITS), of_users.join("\n"))?;
-        let work = format!(
-            "[Unit]\nDescription=The server's work\nWants={}\n",
-            of_system.join(" ")
-        );
-        write(inside::WORK_TARGET, &work)?;
-        write("pmig-twin-enter.service", ENTER)?;
+        write(
+            "pmig-twin-enter.service",
+            &format!("{ENTER}[Unit]\nBefore={waiting}\n"),
+        )?;
+        let saved = self.locate(&server.file_systems, &Path::new(STATE).join("reboot"));
+        // The agent keeps to the lowest PIDs, which on a server are those of kernel threads.
+        if *stage == Stage::Copy || saved.try_exists()? {
+            symlink("/dev/null", units.join("pmig-pids.service"))?;
+        }
         for (unit, command) in COMMANDS {
             write(
                 &format!("{unit}.service.d/twin.conf"),

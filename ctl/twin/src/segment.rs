@@ -6,6 +6,7 @@ use crate::frames::Content;
 use crate::frames::Frame;
 use crate::frames::Mac;
 use crate::frames::BROADCAST;
+use crate::host_ports::HostPorts;
 use crate::ip;
 use crate::links::show_mac;
 use crate::links::Link;
@@ -149,14 +150,12 @@ pub(crate) fn connect(twin: &Twin, server: &Server, uplinks: &[&Link]) -> io::Re
     let (path, open) = (namespace_of(twin), || {
         server.links.iter().map(open_tap).collect()
     });
-    let taps = match File::open(&path).unless_gone()? {
-        Some(namespace) => setns::within(namespace.as_fd(), open)?,
+    match File::open(&path).unless_gone()? {
+        Some(namespace) => setns::within(namespace.as_fd(), open),
         None => setns::aside(|| {
             nix::sched::unshare(CloneFlags::CLONE_NEWNET)?;
             let taps = open()?;
             ip::run("link set lo up")?;
-            let reserved = procfs::path::sysctl("net/ipv4/ip_local_reserved_ports");
-            fs::write(reserved, server.ports.as_list())?;
             for (link, uplink) in server.links.iter().zip(uplinks) {
                 configure(link, uplink)?;
             }
@@ -171,13 +170,24 @@ pub(crate) fn connect(twin: &Twin, server: &Server, uplinks: &[&Link]) -> io::Re
                 None::<&str>,
             )?;
             Ok(taps)
-        })?,
-    };
+        }),
+    }
+}
+
+/// Gives the twin the server's addresses as the spare sees them, and all ports but those that are `kept`.
+pub(crate) fn take_over(
+    twin: &Twin,
+    server: &Server,
+    uplinks: &[&Link],
+    kept: &HostPorts,
+) -> io::Result<()> {
+    let reserved = procfs::path::sysctl("net/ipv4/ip_local_reserved_ports");
+    twin.in_network(|| fs::write(reserved, kept.as_list()))?;
     // The spare's own packets reach the switch even while the server is down.
     for (link, uplink) in server.links.iter().zip(uplinks) {
         set_neighbours(&uplink.name, link.locals(), &show_mac(mac_beside(link.mac)))?;
     }
-    Ok(taps)
+    Ok(())
 }
 
 /// Lets the spare reach the server without the switch.

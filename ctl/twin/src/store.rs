@@ -30,6 +30,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Each boot writes these, and they are about that boot. The twin's never come back.
 #[rustfmt::skip]
@@ -74,7 +75,7 @@ pub struct Server {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// The server. The twin's files may be incomplete, and it never boots them.
+    /// The server. The twin's files may be incomplete, and it runs none of the work.
     Copy,
     /// The twin, which has not run any of it unless [`Twin::has_run`].
     Owner,
@@ -188,9 +189,10 @@ impl Twin {
         Record::load(&self.state.join("twin.json"))
     }
 
-    /// Like [`Self::record`], for a twin that owns the work.
-    pub(crate) fn owner(&self) -> io::Result<Record> {
-        let record = self.record()?.filter(|record| record.stage == Stage::Owner);
+    /// Like [`Self::record`], for a twin that owns the work or may yet get it.
+    pub(crate) fn bootable(&self) -> io::Result<Record> {
+        let may_boot = |record: &Record| matches!(record.stage, Stage::Copy | Stage::Owner);
+        let record = self.record()?.filter(may_boot);
         record.ok_or_else(|| {
             io::Error::other(format!("the work of {} is not on this host", self.name))
         })
@@ -276,6 +278,13 @@ impl Twin {
         stored::remove(&self.state.join(COPIES))?;
         let bytes = postcard::to_vec(&all?).map_err(io::Error::other)?;
         atomic_file::replace(&self.state.join("base-1"), &bytes, 0o600, Durability::Full).map(drop)
+    }
+
+    /// Returns whether [`Self::record_base`] has ended within the last `interval`.
+    pub fn has_recent_base(&self, interval: Duration) -> io::Result<bool> {
+        let base = fs::metadata(self.state.join("base-1")).unless_gone()?;
+        let time = base.map(|base| base.modified()).transpose()?;
+        Ok(time.is_some_and(|time| time.elapsed().is_ok_and(|age| age < interval)))
     }
 
     /// Reads what [`Self::record_base`] has written.

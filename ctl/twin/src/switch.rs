@@ -19,6 +19,7 @@ use crate::links::Link;
 use crate::packet_socket::PacketSocket;
 use crate::segment;
 use crate::store::mac_beside;
+use crate::store::Stage;
 use crate::store::Twin;
 use nix::poll::poll;
 use nix::poll::PollFd;
@@ -175,9 +176,10 @@ fn obey(twin: &Twin, control: &UnixListener) -> io::Result<Gate> {
     Ok(gate)
 }
 
-/// Serves the links of `twin`. It returns only with an error.
+/// Serves the links of `twin`, once that owns the work. It returns only with an error.
 pub fn run(twin: &Twin, ready: impl FnOnce()) -> io::Result<()> {
-    let (server, (own, _)) = (twin.owner()?.server, Link::of_host()?);
+    let (record, (own, _)) = (twin.bootable()?, Link::of_host()?);
+    let server = &record.server;
     let uplink = |link: &Link| {
         let missing = || {
             io::Error::other(format!(
@@ -192,7 +194,17 @@ pub fn run(twin: &Twin, ready: impl FnOnce()) -> io::Result<()> {
         .iter()
         .map(uplink)
         .collect::<io::Result<Vec<_>>>()?;
-    let (taps, mut ports) = (segment::connect(twin, &server, &uplinks)?, Vec::new());
+    let (taps, mut ports) = (segment::connect(twin, server, &uplinks)?, Vec::new());
+    stored::create_private_directory(&twin.shared(""))?;
+    stored::remove(&twin.shared(inside::SWITCH))?;
+    let control = UnixListener::bind(twin.shared(inside::SWITCH))?;
+    ready();
+    if record.stage == Stage::Copy {
+        inside::await_file(&twin.shared(inside::OWNS))?;
+    }
+    // They are known only once the work is saved.
+    let kept = twin.bootable()?.server.ports;
+    segment::take_over(twin, server, &uplinks, &kept)?;
     for ((link, uplink), tap) in server.links.iter().zip(uplinks).zip(taps) {
         let mac = mac_beside(link.mac);
         ports.push(Port {
@@ -214,15 +226,11 @@ pub fn run(twin: &Twin, ready: impl FnOnce()) -> io::Result<()> {
         )
     };
     let local = Vec::from_iter([raw(Domain::IPV4)?].into_iter().chain(raw(Domain::IPV6)));
-    stored::create_private_directory(&twin.shared(""))?;
-    stored::remove(&twin.shared(inside::SWITCH))?;
-    let control = UnixListener::bind(twin.shared(inside::SWITCH))?;
     let mut gate = if twin.runtime.join(OPEN).try_exists()? {
         Gate::Open
     } else {
         Gate::Closed
     };
-    ready();
     let (mut buffer, mut due) = (vec![0; MAX_FRAME], Deadline::after(Duration::ZERO));
     loop {
         if due.has_passed() {
@@ -257,7 +265,7 @@ pub fn run(twin: &Twin, ready: impl FnOnce()) -> io::Result<()> {
                     break;
                 };
                 if let Some(frame) = Frame::new(&mut buffer[..length]) {
-                    port.receive(frame, &server.ports, gate);
+                    port.receive(frame, &kept, gate);
                 }
             }
             for _ in 0..BATCH {

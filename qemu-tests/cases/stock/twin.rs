@@ -16,7 +16,7 @@ fn case(name: &str, arguments: &str) -> Case {
 pub(super) fn cases() -> Vec<Case> {
     vec![
         case(
-            "twin_serves_through_a_reboot: redis, beside the spare's own",
+            "twin_serves_through_a_reboot: redis and timers, beside the spare's own",
             "one_service",
         ),
         case(

@@ -115,6 +115,14 @@ impl Away {
         )
     }
 
+    /// Returns the fault of a trip that has ended without deleting its twin.
+    pub(super) fn leftover(&self, cause: impl std::fmt::Display) -> String {
+        format!(
+            "{} still has the twin's files in /var/lib/pmig/twins: {cause}",
+            self.spare
+        )
+    }
+
     pub(super) fn peer(&self) -> Result<PeerAddress, Failure> {
         PeerAddress::parse(&self.address, DEFAULT_PORT)
             .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))

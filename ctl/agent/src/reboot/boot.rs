@@ -77,15 +77,25 @@ pub(super) fn release(record: &Record) -> io::Result<()> {
     record.unfence().and(lifted)
 }
 
-/// The first step of a twin's boot. One that has no saved work starts the services from their data.
+/// Holds a twin's boot until that owns the work, and then does what [`begin`] does. One that has no saved work starts the services
+/// from their data.
 pub fn enter_twin() -> io::Result<()> {
     sethostname(fs::read_to_string(inside::path(inside::HOSTNAME))?)?;
     inside::mount_whole_procfs()?;
     Firewall::load(&inside::path(inside::FIREWALL))?
         .ok_or(io::ErrorKind::NotFound)?
         .apply()?;
+    inside::await_work()?;
+    tracing::info!("the twin owns the work");
     if Path::new(DIRECTORY).try_exists()? {
-        return Ok(());
+        begin()?;
+        // The fences are younger than this boot.
+        let members = Record::read()?.map_or(Vec::new(), |record| record.members);
+        let mut units = members
+            .iter()
+            .flat_map(Kept::units)
+            .filter(|unit| Manager::of(unit) == Manager::System);
+        return units.try_for_each(fence::enforce);
     }
     fs::write(inside::path(inside::RESTARTED), "")?;
     inside::set_gate(Gate::Open).and_then(|()| start_twins_work())
@@ -96,20 +106,19 @@ fn start_twins_work() -> io::Result<()> {
     command::run(&["systemctl", "start", "--no-block", inside::WORK_TARGET]).map(drop)
 }
 
-/// Starts the users' timers in a twin.
-fn start_user_units(outcome: &mut Outcome) -> io::Result<()> {
-    for unit in fs::read_to_string(inside::path(inside::USER_UNITS))?.lines() {
+/// Starts units that have not been saved, such as timers, and the managers of their users.
+pub(super) fn start_paused<'a>(units: impl Iterator<Item = &'a str>, outcome: &mut Outcome) {
+    for unit in units {
         let start = || {
             Fence::new(FENCES.as_ref(), unit)?.remove()?;
             let (user, _) = unit_name::split(unit);
             user.map_or(Ok(()), start_manager)?;
-            fence::queue_start(unit)
+            fence::refresh(unit).and_then(|()| fence::queue_start(unit))
         };
         if let Err(error) = start() {
             outcome.add_fault(format!("{unit} has not started: {error}"));
         }
     }
-    Ok(())
 }
 
 pub(super) fn start_manager(uid: u32) -> io::Result<()> {
@@ -153,10 +162,15 @@ enum Host {
 
 /// Precedes the network and all services. Sets the guard, and puts back the files, or else lets the boot start the services.
 pub fn begin() -> io::Result<()> {
-    let _lock = record::lock()?;
+    let (_lock, mut outcome) = (record::lock()?, Outcome::default());
     match Away::read()? {
         // The host has gone down before the work left, or after it was back.
-        Some(away) if away.stage == Stage::Home => away.forget()?,
+        Some(away) if away.stage == Stage::Home => {
+            if !away.keeps_twin {
+                outcome.add_fault(away.leftover("this host has gone down during the move"));
+            }
+            away.forget()?
+        }
         Some(away) => {
             let commit = Commit::load(&record::path(COMMITTED))?;
             commit.map_or(Ok(()), |commit| set_last_pid(commit.last_pid_at_home))?;
@@ -165,12 +179,15 @@ pub fn begin() -> io::Result<()> {
         None => {}
     }
     let Some(record) = Record::read()? else {
-        return Ok(());
+        return if outcome.is_whole() {
+            Ok(())
+        } else {
+            outcome.publish()
+        };
     };
     if record.agent.is_of_this_boot()? || Outcome::read()?.is_some() {
         return Ok(());
     }
-    let mut outcome = Outcome::default();
     if let Err(cause) = prepare(&record, Host::Booting, &mut outcome) {
         record
             .members
@@ -255,6 +272,8 @@ fn start(member: &Kept) -> io::Result<()> {
             "it starts at its user's next login, if it is enabled",
         ));
     }
+    // It may still have the settings of its departure.
+    fence::refresh(unit)?;
     // A socket does not start while its service runs.
     let mut triggers = member
         .workload
@@ -407,7 +426,9 @@ pub fn finish(cause: &str) -> io::Result<Option<Outcome>> {
     forget_fences(&record)?;
     if inside::is_twin() {
         start_twins_work()?;
-        start_user_units(&mut outcome).and_then(|()| tell_spare(&outcome))?;
+        let of_users = fs::read_to_string(inside::path(inside::USER_UNITS))?;
+        start_paused(of_users.lines(), &mut outcome);
+        tell_spare(&outcome)?;
     }
     told.map(|()| Some(outcome))
 }

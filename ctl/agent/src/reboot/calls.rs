@@ -6,7 +6,7 @@
 //!
 //! | step | server | spare |
 //! |---|---|---|
-//! | `Copy` | `Home`: saves the work, and can restore it by itself | `Copy`: never boots these files |
+//! | `Copy` | `Home`: saves the work, and can restore it by itself | `Copy`: boots the twin, but without work or network |
 //! | `Start` | `Away`: restores nothing without the spare's word | `Owner`; then `Declined`, unless any of the work has run |
 //! | `Fetch` | `Staged`: has all changes on disk, and has applied none | `Owner`: restarts the twin after any failure |
 //! | its end | `Back`, once it has heard of `Returned` | `Returned`: never boots these files again |
@@ -52,6 +52,8 @@ pub(super) enum Call {
     /// Replicates the server, whose agent has this port (to the bytes of its AppArmor policy, or none to keep the last, nothing; the
     /// rounds; and to a last message, nothing once all is durable).
     Copy(MigrationId, Server, u16),
+    /// During that copy: boots the twin of the server as it is now (nothing).
+    Boot(MigrationId, Server),
     /// Hands the work over ([`Fate`]).
     Start(MigrationId, Server),
     /// Ends any doubt about a trip ([`Fate`]).

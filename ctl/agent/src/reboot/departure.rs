@@ -49,7 +49,6 @@ use pmig_resources::data::open_files;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
-use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::fence::FENCES;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::properties;
@@ -74,6 +73,8 @@ use std::time::Duration;
 
 /// How long the killed work may take to close its files.
 const EXIT_LIMIT: Duration = Duration::from_secs(120);
+/// For how long the frozen work waits for a spare that is to take it again. Then it is better off restarted.
+const REPEAT_LIMIT: Duration = Duration::from_secs(120);
 
 /// Moves the work into a twin, and then carries out `ending`. After a failure it runs here, unless the failure says otherwise.
 pub(super) fn run(
@@ -172,22 +173,35 @@ pub(super) fn repeat(
     observer: Observer<'_>,
 ) -> Result<(), Failure> {
     (away.is_drain, away.has_arrived) = (true, false);
-    let mut leave = || {
+    let leave = |away: &mut Away| {
         away.server.file_systems.exclude_state().map_err(failed)?;
         let call = Call::Copy(away.trip, away.server.clone(), agent.port());
         let mut connection = begin_copy(agent, &away.peer()?, &call, &[])?;
         let stand_back = |away: &mut Away| stop_paused(away, false).and_then(|()| keep_ports(away));
         // An interruption would restart the work.
         copy(
-            (&mut away, connection.as_mut()),
+            (away, connection.as_mut()),
             || Ok(Vec::new()),
             (&Cancel::new(), observer),
             |away| stand_back(away).map_err(failed),
         )?;
         drop(connection);
-        hand_over(agent, &mut away)
+        hand_over(agent, away)
     };
-    let (left, cause, set_aside) = (leave(), declined.first_cause(), declined.set_aside);
+    let deadline = Deadline::after(REPEAT_LIMIT);
+    let left = loop {
+        match leave(&mut away) {
+            Err(failure)
+                if away.stage == Stage::Home
+                    && failure.code != FailureCode::RestoreFailed
+                    && deadline.pause(Duration::from_secs(2)) =>
+            {
+                tracing::warn!(%failure, "the twin has not got the work yet");
+            }
+            left => break left,
+        }
+    };
+    let (cause, set_aside) = (declined.first_cause(), declined.set_aside);
     let mut outcome = match left {
         Ok(outcome) => outcome,
         Err(failure) if away.stage != Stage::Home => {
@@ -195,14 +209,16 @@ pub(super) fn repeat(
             return Err(failure.owned_by(Owner::Unknown));
         }
         Err(failure) => {
-            tracing::error!(%failure, "the twin does not take the work again");
-            let outcome = recall::resume(agent, &away)?;
-            return Outcome {
+            let mut outcome = Outcome {
                 set_aside,
-                ..outcome
-            }
-            .publish()
-            .map_err(failed);
+                ..recall::resume(agent, &away)?
+            };
+            outcome.add_fault(format!(
+                "The work could not go back to {}: {failure}",
+                away.spare
+            ));
+            recall::discard_twin(agent, &away, &mut outcome);
+            return outcome.publish().map_err(failed);
         }
     };
     let text = format!(
@@ -300,6 +316,12 @@ fn save_work(
         file_systems,
         ..now.server
     };
+    observer(Progress::Phase("booting the twin".into()));
+    calls::ask::<()>(
+        agent,
+        &away.peer()?,
+        &Call::Boot(away.trip, away.server.clone()),
+    )?;
     away.listeners = local_clients::listeners().map_err(failed)?;
     away.paused = now.paused;
     away.advance(Stage::Home).map_err(failed)?;
@@ -323,10 +345,8 @@ fn stop_paused(away: &Away, is_shutdown: bool) -> io::Result<()> {
         .partition::<Vec<_>, _>(|unit| matches!(Manager::of(unit), Manager::System));
     // The twin gets these fences, since it starts the users' managers before it has the work.
     for unit in of_users {
-        let (fence, manager) = (Fence::new(FENCES.as_ref(), unit)?, Manager::of(unit));
-        fence
-            .prepare()
-            .and_then(|()| fence.close(Fenced::Arriving))?;
+        Fence::new(FENCES.as_ref(), unit)?.reserve()?;
+        let manager = Manager::of(unit);
         if manager.is_running()
             && word(&properties(Some(unit), "ActiveState")?, "ActiveState") == "active"
         {
@@ -390,7 +410,7 @@ fn hand_over(agent: &Agent, away: &mut Away) -> Result<Outcome, Failure> {
         for tree in away.server.file_systems.writable() {
             Merge::mark(tree, away.trip)?;
         }
-        away.with_fences(|fence| fence.prepare().and_then(|()| fence.close(Fenced::Arriving)))?;
+        away.with_fences(Fence::reserve)?;
         away.yield_ports()?;
         away.has_returned = false;
         away.advance(Stage::Away)?;

@@ -27,7 +27,6 @@ use pmig_proto::FailureCode;
 use pmig_proto::Progress;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
-use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::fence::FENCES;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
@@ -225,16 +224,20 @@ pub(super) fn run(
         ..end_trip(agent, &away, is_saved).map_err(failed)?
     };
     // After a failure, the next attempt reuses the files.
-    if has_returned
-        && !away.keeps_twin
-        && let Err(failure) = calls::ask::<()>(agent, &address, &Call::Discard(away.trip))
-    {
-        outcome.add_fault(format!(
-            "{} still has the twin's files in /var/lib/pmig/twins: {failure}",
-            away.spare
-        ));
+    if has_returned {
+        discard_twin(agent, &away, &mut outcome);
     }
     outcome.publish().map(|()| Return::Done).map_err(failed)
+}
+
+/// Has the spare delete the twin of a trip that is over, unless that is to be kept.
+pub(super) fn discard_twin(agent: &Agent, away: &Away, outcome: &mut Outcome) {
+    let discard = || calls::ask::<()>(agent, &away.peer()?, &Call::Discard(away.trip));
+    if !away.keeps_twin
+        && let Err(failure) = discard()
+    {
+        outcome.add_fault(away.leftover(failure));
+    }
 }
 
 /// Lets the work run here that the twin has not taken, and ends the trip.
@@ -254,9 +257,7 @@ fn restore(away: &Away, has_returned: bool) -> io::Result<bool> {
         match Manager::of(unit) {
             Manager::System => fence.remove()?,
             // The restore may start that manager, and with it the timer.
-            Manager::User(_) => fence
-                .prepare()
-                .and_then(|()| fence.close(Fenced::Arriving))?,
+            Manager::User(_) => fence.reserve()?,
         }
     }
     let is_saved = Path::new(DIRECTORY).try_exists()?;
@@ -312,12 +313,7 @@ fn end_trip(agent: &Agent, away: &Away, is_saved: bool) -> io::Result<Outcome> {
     } else {
         &away.server.work
     };
-    // A user's manager starts the enabled ones when it starts itself.
-    for unit in units.iter().filter(|unit| Manager::of(unit).is_running()) {
-        if let Err(error) = fence::refresh(unit).and_then(|()| fence::queue_start(unit)) {
-            outcome.add_fault(format!("{unit} has not started: {error}"));
-        }
-    }
+    boot::start_paused(units.iter().map(String::as_str), &mut outcome);
     if away.has_restarted {
         outcome.add_fault(format!(
                 "The twin on {} has gone down meanwhile. Its jobs have ended, and only the system's services have started again.",

@@ -88,8 +88,11 @@ pub(crate) fn answer(agent: &Agent, connection: &mut dyn Connection) -> Result<(
 fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(), Failure> {
     let twin = &Twin::of(&connection.identity()).map_err(failed)?;
     let turn = turn_of(twin);
-    // These change nothing, and may come during another call.
-    let is_free = matches!(call, Call::Check(..) | Call::Probe | Call::Connect(..));
+    // These decide nothing, and may come during another call.
+    let is_free = matches!(
+        call,
+        Call::Check(..) | Call::Probe | Call::Connect(..) | Call::Boot(..)
+    );
     let (mut turn, mut unused) = ((!is_free).then(|| lock(&turn)), None);
     let last_failure = turn.as_deref_mut().unwrap_or(&mut unused);
     match call {
@@ -117,7 +120,25 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
                 home,
                 server,
             };
+            dismiss(twin).map_err(failed)?;
             receive_copy(twin, &record, connection)
+                .or_else(|failure| dismiss(twin).map_err(failed).and(Err(failure)))
+        }
+        Call::Boot(trip, server) => {
+            let record = Record {
+                server,
+                ..record_of(twin, trip, &[Stage::Copy])?
+            };
+            let booted = twin
+                .write(&record)
+                .and_then(|()| run_until(twin, inside::READY));
+            booted.map_err(|cause| {
+                Failure::new(
+                    FailureCode::RestoreFailed,
+                    format!("the twin does not boot: {cause}"),
+                )
+            })?;
+            calls::send(connection, ())
         }
         Call::Start(trip, server) => {
             let record = Record {
@@ -172,8 +193,11 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
             Err(failure)
         }
         Call::Discard(trip) => {
-            record_of(twin, trip, &[Stage::Returned, Stage::Copy])?;
-            calls::send(connection, twin.remove().map_err(failed)?)
+            record_of(twin, trip, &[Stage::Returned, Stage::Copy, Stage::Declined])?;
+            calls::send(
+                connection,
+                dismiss(twin).and_then(|()| twin.remove()).map_err(failed)?,
+            )
         }
         Call::IsAway(trip) => {
             let away = Away::current().map_err(failed)?;
@@ -281,23 +305,42 @@ fn check(
     look().map_err(failed)
 }
 
-/// Boots the twin for the first time, and waits until it has restored the work or has failed to.
-fn start(twin: &Twin, record: Record) -> io::Result<Fate> {
-    twin.write(&record)?;
+/// Starts the twin unless it runs, and waits until it has made the `entry` of the shared directory.
+fn run_until(twin: &Twin, entry: &str) -> io::Result<()> {
     let wait = || {
         twin.start()?;
-        let deadline = Deadline::after(RESTORE_LIMIT);
-        let has_ended = || twin.shared(inside::OUTCOME).exists();
+        let (deadline, has_come) = (Deadline::after(RESTORE_LIMIT), || {
+            twin.shared(entry).exists()
+        });
         while !Deadline::after(Duration::from_secs(3))
-            .wait_until(Duration::from_millis(20), has_ended)
+            .wait_until(Duration::from_millis(20), has_come)
         {
             if deadline.has_passed() || !twin.is_running()? {
-                return Err(io::Error::other("it has not booted"));
+                return Err(io::Error::other("it has stopped"));
             }
         }
+        Ok(())
+    };
+    wait().map_err(|error| io::Error::other(format!("{error} ({})", twin.last_words())))
+}
+
+/// Ends a twin that has booted, but does not own the work.
+fn dismiss(twin: &Twin) -> io::Result<()> {
+    match twin.record()? {
+        Some(record) if twin.is_plugged()? => twin.stop(&record).and_then(|()| twin.unplug()),
+        _ => Ok(()),
+    }
+}
+
+/// Gives the twin the work, and waits until it has restored that or has failed to.
+fn start(twin: &Twin, record: Record) -> io::Result<Fate> {
+    twin.write(&record)?;
+    let restore = || {
+        twin.admit(&record)?;
+        run_until(twin, inside::OUTCOME)?;
         Outcome::load(&twin.shared(inside::OUTCOME))?.ok_or(io::ErrorKind::NotFound.into())
     };
-    let outcome = wait().map_err(|error| format!("{error} ({})", twin.last_words()));
+    let outcome = restore().map_err(|error: io::Error| error.to_string());
     Ok(match (settle(twin, record)?, outcome) {
         (Stage::Owner, Ok(outcome)) => Fate::InTwin(Ok(outcome)),
         (Stage::Owner, Err(cause)) => {
@@ -421,8 +464,11 @@ fn look_after(agent: &Agent, twin: &Twin) -> io::Result<()> {
     let (Ok(_turn), Some(mut record)) = (turn.try_lock(), twin.record()?) else {
         return Ok(());
     };
-    if record.stage != Stage::Owner {
-        return Ok(());
+    match record.stage {
+        Stage::Owner => {}
+        // The server has gone down between the copy and the start.
+        Stage::Copy if !twin.has_recent_base(WATCH_INTERVAL)? => return dismiss(twin),
+        _ => return Ok(()),
     }
     let home = PeerAddress::parse(&record.home, DEFAULT_PORT).map_err(io::Error::other)?;
     if calls::ask(agent, &home, &Call::IsAway(record.trip)) == Ok(false) {

@@ -20,6 +20,7 @@ use nix::unistd::User;
 use pmig_core::obstacle::surroundings::TWIN_LACKS;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
+use pmig_host::view;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::address::DEFAULT_PORT;
@@ -28,7 +29,6 @@ use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_twin::file_systems::Tree;
-use pmig_twin::firewall;
 use pmig_twin::room::Usage;
 use std::collections::BTreeSet;
 use std::io;
@@ -68,7 +68,7 @@ pub(super) fn check(
     own: &mut Description,
 ) -> Result<Checked, Failure> {
     // A boot without the module needs it.
-    if !firewall::is_installed("nft") {
+    if !view::has_program("nft").map_err(failed)? {
         return Err(Failure::new(
             FailureCode::NotMovable,
             "this host lacks nft: run `apt install nftables`",

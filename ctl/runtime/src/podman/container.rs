@@ -191,16 +191,7 @@ impl Podman {
 }
 
 pub(super) fn is_installed() -> io::Result<bool> {
-    let path = std::env::var_os("PATH").unwrap_or("/bin:/usr/bin".into());
-    for directory in std::env::split_paths(&path) {
-        match view::on_host(&directory.join("podman")).try_exists() {
-            Ok(false) => {}
-            // execvp(3) skips these too.
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ENOTDIR)) => {}
-            found => return found,
-        }
-    }
-    Ok(false)
+    view::has_program("podman")
 }
 
 /// Returns the PID in `PID ID NAME` if that is the container `wanted`.

@@ -242,7 +242,7 @@ impl Runtime for Systemd {
             (Event::Killed, _) => {
                 if let Some((name, main)) = entries.departs.take() {
                     stop_launcher(&name, main);
-                    departure::left(&name);
+                    departure::left(&name, entries.units.is_in_place);
                 }
             }
             // The agent has died between the kill and the stop.
@@ -289,6 +289,8 @@ pub struct UnitChanges {
     is_applied: bool,
     /// Spares the kill a query, which would wait for the end of the reload.
     lacks_triggers: bool,
+    /// See [`pmig_host::workload::Workload::is_in_place`].
+    is_in_place: bool,
 }
 
 impl UnitChanges {
@@ -395,6 +397,7 @@ impl Guard for Option<ServiceDeparture> {
                 departure.has_triggers()
             })?;
         }
+        entries.units.is_in_place = job.workload.is_some_and(|workload| workload.is_in_place);
         entries.departs = self.take().map(ServiceDeparture::release).transpose()?;
         entries.units.note();
         Ok(())

@@ -126,13 +126,16 @@ pub fn wait_until_stopped(name: &str) {
     });
 }
 
-/// Finishes the departure of a service whose processes have been killed here.
-pub(super) fn left(name: &str) {
+/// Finishes the departure of a service whose processes have been killed here. A reboot, for which it `is_in_place`, reloads systemd
+/// only before the service starts again: its clients would wait for that now.
+pub(super) fn left(name: &str, is_in_place: bool) {
     wait_until_stopped(name);
     watchdog::resume(name);
     let removed = pid_namespace::remove(name).and(volatile::remove(name));
     if let Err(error) = removed.and(DropIn::named(name, ARRIVED).unlink()) {
         tracing::warn!(%error, service = name, "cannot remove a drop-in");
     }
-    DropIn::of(name).forget_in_background();
+    if !is_in_place || DropIn::of(name).withdraw().is_err() {
+        DropIn::of(name).forget_in_background();
+    }
 }

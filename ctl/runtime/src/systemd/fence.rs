@@ -154,6 +154,11 @@ impl Fence {
         }
     }
 
+    /// Prepares it, and closes it for a unit that only pmig may start.
+    pub fn reserve(&self) -> io::Result<()> {
+        self.prepare().and_then(|()| self.close(Fenced::Arriving))
+    }
+
     /// Makes `systemctl status` of a system unit name the `owner` from the next reload.
     pub fn describe(&self, owner: &str) -> io::Result<()> {
         let owner = owner.replace(
