@@ -193,16 +193,16 @@ def data_of_others() -> None:
     """Root's own script may open any home and any database. Debian's daemons move beside those."""
     program, declaration = "/usr/local/bin/auditor", "/etc/pmig/services.d/unused.toml"
     write(0, program, "sleep 86400; opendir HOME, (getpwnam $_)[7] for qw(user redis)")
-    run(0, "runuser -u user -- cp /etc/hostname ~user/notes && systemctl start redis-server nginx && redis-cli save")
+    run(0, "runuser -u user -- cp /etc/hostname ~user/notes && systemctl start redis-server nginx && redis-cli save && systemctl stop redis-server")
     with custom_unit("auditor", f"ExecStart=/usr/bin/perl {program}"):
         with changed(0, f"mv {declaration} /run", f"mv /run/unused.toml {declaration}"):
-            for lacking in ("/home/user/notes", "/var/lib/redis/dump.rdb"):
-                is_refused("auditor.service", {"data-unclaimed": f"(the destination lacks {lacking})"})
+            message = is_refused("auditor.service", {"data-unclaimed": "/var/lib/mysql (not compared"})["data-unclaimed"]
+            assert "lacks /home/user/notes" in message and "lacks /var/lib/redis/dump.rdb" in message, message
             is_refused("nginx.service", {})
-            move("auditor", 0, "--leave-dir /home/user --leave-dir /var/lib/redis")
+            move("auditor", 0, "--leave-dir /home/user --leave-dir /var/lib/mysql --leave-dir /var/lib/redis")
         move("auditor", 1)
         is_refused("auditor.service", {})
-    run(0, f"systemctl stop redis-server nginx && rm {program} /var/lib/redis/dump.rdb")
+    run(0, f"systemctl stop nginx && rm {program} /var/lib/redis/dump.rdb")
 
 
 def late_write() -> None:

@@ -995,6 +995,37 @@ fn the_own_code_of_root_may_compute_the_path_of_any_data() {
 
 #[test]
 #[ignore = "needs root"]
+fn an_application_server_of_a_package_moves_beside_other_daemons() {
+    let mut host = Fixture::new();
+    host.install(
+        "apache2",
+        "",
+        "/usr/sbin/apache2 /usr/bin/rotatelogs /usr/bin/python3.13",
+    );
+    host.create(
+        DB,
+        "/var/lib/private/app/1 /var/lib/ntpsec/ /var/lib/ntpsec/drift /var/lib/db/1",
+    );
+    for closed in ["/var/lib/private", "/var/lib/db"] {
+        fs::set_permissions(host.place(closed), fs::Permissions::from_mode(0o700)).expect("a mode");
+    }
+    let start = |host: &mut Fixture, pid, uid, program: &str| {
+        let process = host.start("apache2.service", &[uid], &[("MainPID", "7")]);
+        (process.pid, process.program) = (pid, Some(program.into()));
+    };
+    start(&mut host, 7, 0, "/usr/sbin/apache2");
+    start(&mut host, 8, WWW, "/usr/sbin/apache2");
+    start(&mut host, 9, 0, "/usr/bin/rotatelogs");
+    assert_eq!(compared(&host.discover("apache2.service")), [""; 0]);
+    start(&mut host, 10, 0, "/usr/bin/python3.13");
+    assert_eq!(
+        compared(&host.discover("apache2.service")),
+        ["/var/lib/db", "/var/lib/private/app"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn what_root_keeps_for_a_package_is_compared_for_code_that_names_it() {
     let mut host = Fixture::new();
     host.install("db", "", "/var/lib/db/");
@@ -1262,5 +1293,9 @@ fn a_tree_that_is_too_large_is_a_risk_if_own_code_can_reach_it() {
     assert_eq!(risks(&host, "own.service"), 1);
     assert_eq!(risks(&host, "plain.service"), 0);
     host.overrides.excluded = paths("/data");
+    assert_eq!(risks(&host, "own.service"), 0);
+    host.overrides.excluded.clear();
+    let unused = "[[service]]\nunits = ['own.service']\nunused = ['/data/more']";
+    host.write("/etc/pmig/services.d/unused.toml", unused);
     assert_eq!(risks(&host, "own.service"), 0);
 }

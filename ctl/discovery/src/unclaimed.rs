@@ -48,6 +48,10 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
 ];
+/// With their versions left out.
+const INTERPRETERS: [&str; 9] = [
+    "bash", "dash", "java", "lua", "node", "perl", "php", "python", "ruby",
+];
 /// Packages list it, but the administrator fills it.
 const WEB_ROOT: &str = "/var/www";
 /// Only what a service's own account has written there counts.
@@ -113,11 +117,20 @@ impl Reader {
     fn of(evidence: &Evidence<'_>) -> Self {
         let all = &evidence.service.processes;
         let roots = Vec::from_iter(all.iter().filter(|process| process.uid == 0));
-        let mut programs = roots.iter().filter_map(|process| process.program.as_ref());
+        let main = evidence.service.main_process().map(|main| main.pid);
+        let runs_own_code = |pid, program: &Path| {
+            let stem = name_of(program)
+                .trim_end_matches(|last: char| last == '.' || last.is_ascii_digit());
+            evidence.lists.owners(program).is_empty()
+                || Some(pid) != main && INTERPRETERS.contains(&stem)
+        };
         let has_own_root = evidence.has_own_code
-            && (roots.len() > 1
-                || !evidence.service.has_packaged_unit()
-                || programs.any(|program| evidence.lists.owners(program).is_empty()));
+            && (!evidence.service.has_packaged_unit()
+                || roots.iter().any(|root| {
+                    root.program
+                        .as_ref()
+                        .is_some_and(|program| runs_own_code(root.pid, program))
+                }));
         let mut reader = Self::default();
         for process in all {
             if process.uid != 0 || roots.len() == all.len() || has_own_root {
@@ -166,16 +179,19 @@ fn permitted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Returns whether `path` is one of [`OF_THE_PLUMBING`], and not the directory of a namesake with an account of its own.
-fn is_of_plumbing(host: &Host, path: &Path) -> io::Result<bool> {
+/// Returns whether `path` is one of [`OF_THE_PLUMBING`], and not the directory of a namesake that may be the `reader`.
+fn is_of_plumbing(host: &Host, path: &Path, reader: &Reader) -> io::Result<bool> {
+    let is_anothers = |uid| uid == 0 || !reader.uids.is_empty() && !reader.is_account(uid);
     let parent = path.parent().and_then(Path::to_str);
     Ok(matches!(parent, Some("/var/lib" | "/var/spool"))
         && OF_THE_PLUMBING.contains(&name_of(path))
-        && host.lstat(path)?.is_some_and(|inode| inode.uid() == 0))
+        && host
+            .lstat(path)?
+            .is_some_and(|inode| is_anothers(inode.uid())))
 }
 
 /// Returns the path of each [`Area`], and whether that is a directory.
-fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
+fn outermost(host: &Host, reader: &Reader) -> io::Result<BTreeMap<PathBuf, bool>> {
     let (mut found, mut pending) = (
         BTreeMap::new(),
         vec![PathBuf::from("/"), "/usr/local/var".into()],
@@ -183,7 +199,7 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
     while let Some(path) = pending.pop() {
         let class = classify(&path);
         if class == Class::Host
-            || is_of_plumbing(host, &path)?
+            || is_of_plumbing(host, &path, reader)?
             || is_configuration(&path)
             || DISPENSABLE
                 .iter()
@@ -215,20 +231,30 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
 }
 
 impl Area {
-    /// Reads up to `limit` entries, breadth first. Returns whether those were all.
+    /// Reads up to `limit` entries, breadth first. Returns whether those were all, but for those that are unused.
     fn search(
         &mut self,
         host: &Host,
         limit: usize,
         reader: &Reader,
-        is_claimed: &dyn Fn(&Path) -> bool,
+        [is_claimed, is_unused]: [&dyn Fn(&Path) -> bool; 2],
     ) -> io::Result<bool> {
         // What root keeps there is the state of the operating system, or of a service that runs as root.
         let skips_root = self.is_packaged
             && !(self.is_named || reader.is_root() || self.path.starts_with(WEB_ROOT));
-        let mut pending = VecDeque::from([(self.path.clone(), true)]);
+        let mut is_reachable = true;
+        for above in self.path.ancestors().skip(1) {
+            is_reachable &= host
+                .lstat(above)?
+                .is_some_and(|inode| reader.may_enter(host, above, &inode));
+        }
+        let (mut pending, mut unused) = (
+            VecDeque::from([(self.path.clone(), is_reachable)]),
+            VecDeque::new(),
+        );
         for _ in 0..limit {
-            let Some((path, is_reachable)) = pending.pop_front() else {
+            let Some((path, is_reachable)) = pending.pop_front().or_else(|| unused.pop_front())
+            else {
                 break;
             };
             if is_claimed(&path)
@@ -247,7 +273,12 @@ impl Area {
                 || !self.is_scratch && inode.len() > 0 && (uid != 0 || !skips_root);
             if inode.is_dir() {
                 let is_reachable = is_reachable && reader.may_enter(host, &path, &inode);
-                pending.extend(
+                let queue = if is_unused(&path) {
+                    &mut unused
+                } else {
+                    &mut pending
+                };
+                queue.extend(
                     host.children(&path)?
                         .into_iter()
                         .map(|child| (child, is_reachable)),
@@ -442,9 +473,9 @@ fn areas(
     lists: &Lists,
     reader: &Reader,
     passes: usize,
-    [is_claimed, is_named]: [&dyn Fn(&Path) -> bool; 2],
+    [is_claimed, is_named, is_unused]: [&dyn Fn(&Path) -> bool; 3],
 ) -> io::Result<Vec<Area>> {
-    let (mut paths, packaged) = (outermost(host)?, lists.in_var());
+    let (mut paths, packaged) = (outermost(host, reader)?, lists.in_var());
     if reader.uids.iter().any(|uid| *uid != 0) {
         paths.extend(SCRATCH.map(|path| (path.into(), true)));
     }
@@ -462,7 +493,8 @@ fn areas(
         let limit = MAX_ENTRIES / trees.max(1);
         for area in areas.iter_mut().filter(|area| is_unfinished(area)) {
             area.files.clear();
-            area.is_complete = permitted(area.search(host, limit, reader, is_claimed))?;
+            area.is_complete =
+                permitted(area.search(host, limit, reader, [is_claimed, is_unused]))?;
             area.files.retain(|file| {
                 file.uid != 0 || !packaged.contains(file.path.as_os_str().as_encoded_bytes())
             });
@@ -508,7 +540,13 @@ fn system_areas(
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
     let (lists, reader) = (Lists::load(host)?, Reader::default());
-    let mut areas = areas(host, &lists, &reader, 1, [is_claimed, &|_| false])?;
+    let mut areas = areas(
+        host,
+        &lists,
+        &reader,
+        1,
+        [is_claimed, &|_| false, &|_| false],
+    )?;
     areas.retain(|area| {
         !(area.path.ancestors().any(is_claimed)
             || (area.is_complete == Some(true) && area.files.is_empty()))
@@ -548,7 +586,14 @@ pub(crate) fn of_service(
     // Runtimes contain the names of /root and /tmp.
     let is_named =
         |path: &Path| is_searched(path) && classify(path) == Class::Data && evidence.names(path);
-    let mut areas = areas(host, lists, &reader, passes, [&is_known, &is_named])?;
+    let is_unused = |path: &Path| !evidence.may_use(path) && evidence.has_own_code;
+    let mut areas = areas(
+        host,
+        lists,
+        &reader,
+        passes,
+        [&is_known, &is_named, &is_unused],
+    )?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     let mut room = files::MAX_BYTES;
     for area in &areas {
@@ -578,21 +623,22 @@ pub(crate) fn of_service(
                         && file.path.to_str().is_some() =>
                 {
                     room -= file.bytes;
-                    compared.push((directory, &file.path));
+                    compared.push((directory, file));
                 }
                 Verdict::Compared(path) => _ = unclaimed.insert(path),
                 Verdict::Stays => {}
             }
         }
         let is_claimed = |path: &Path| claims.iter().any(|claim| claim.item.covers(path));
-        for (directory, path) in compared {
-            if !unclaimed.contains(directory) && !is_claimed(path) {
-                files.extend(files::describe(host, directory, path)?);
+        for (directory, file) in compared {
+            match unclaimed.contains(directory) || is_claimed(&file.path) {
+                true => room += file.bytes,
+                false => files.extend(files::describe(host, directory, &file.path)?),
             }
         }
         unclaimed.retain(|path| !is_claimed(path));
         risks.extend(unclaimed.into_iter().map(files::risk));
-        if evidence.may_use(&area.path)
+        if evidence.has_own_code
             && area.is_complete == Some(false)
             && host
                 .lstat(&area.path)?

@@ -148,7 +148,7 @@ impl Service<'_> {
         self.runs_as(inode.uid()) || (is_granted && self.processes.iter().any(is_member))
     }
 
-    fn main_process(&self) -> Option<&Process> {
+    pub(crate) fn main_process(&self) -> Option<&Process> {
         let main = self
             .processes
             .iter()
