@@ -457,6 +457,9 @@ def failures() -> None:
     """The twin outlives a reset of the spare. Once the server has taken its work back, the twin does not run again."""
     prepare()
     start_redis()
+    # The twin's boot pulls redis in, and creates the directory of its journal.
+    write(SERVER, "/etc/systemd/system/basic.target.d/eager.conf", f"[Unit]\nWants={REDIS}.service\n")
+    run(SERVER, "journalctl --relinquish-var && rm -r /var/log/journal")
     command = departure()
     run(SERVER, "redis-cli config set appendfsync always && redis-cli set place home")
     get = f"redis-cli -t 5 -h {ADDRESS} get place"

@@ -74,16 +74,16 @@ const COMMANDS: [(&str, &str); 2] = [
 ];
 /// The server's containers need these, which would not start in a container.
 const NOT_IN_CONTAINERS: [&str; 2] = ["incus-lxcfs", "lxcfs"];
-/// These follow [`ENTER`], and so do the server's loggers. logind starts the services of users.
-const OF_THE_OWNER: [&str; 3] = [
-    "pmig-resume.service",
-    "systemd-logind.service",
-    "systemd-user-sessions.service",
+/// The services that do not wait for [`ENTER`], besides those that are [`STARTED`]. All others do, whatever pulls them in.
+#[rustfmt::skip]
+const EARLY: [&str; 6] = [
+    "dbus.service", "modprobe@.service", "pmig-agent.service", "pmig-pids.service", "pmig-twin-enter.service", "systemd-userdbd.service",
 ];
 /// Nothing runs in a twin that lacks its firewall, or does not own the work.
 const ENTER: &str = "[Unit]
 Description=Wait for the server's work
-After=pmig-agent.service
+DefaultDependencies=no
+After=basic.target pmig-agent.service
 FailureAction=exit-force
 [Service]
 Type=oneshot
@@ -343,17 +343,22 @@ impl Twin {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::write(path, text)
         };
-        let waiting = format!("{} {}", OF_THE_OWNER.join(" "), server.plumbing.join(" "));
+        let plumbing = server.plumbing.join(" ");
         write(
             "pmig-twin.target",
             &format!(
-                "[Unit]\nDescription=Twin\nRequires=pmig-twin-enter.service basic.target\nWants=pmig-agent.service {waiting}\n"
+                "[Unit]\nDescription=Twin\nRequires=pmig-twin-enter.service basic.target\n\
+                 Wants=pmig-agent.service pmig-resume.service systemd-logind.service systemd-user-sessions.service {plumbing}\n"
             ),
         )?;
+        write("pmig-twin-enter.service", ENTER)?;
         write(
-            "pmig-twin-enter.service",
-            &format!("{ENTER}[Unit]\nBefore={waiting}\n"),
+            "service.d/pmig-wait.conf",
+            "[Unit]\nAfter=pmig-twin-enter.service\n",
         )?;
+        for unit in EARLY.iter().chain(&STARTED) {
+            write(&format!("{unit}.d/pmig-wait.conf"), "[Unit]\n")?;
+        }
         let saved = self.locate(&server.file_systems, &Path::new(STATE).join("reboot"));
         // The agent keeps to the lowest PIDs, which on a server are those of kernel threads.
         if *stage == Stage::Copy || saved.try_exists()? {

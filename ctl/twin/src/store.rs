@@ -269,12 +269,18 @@ impl Twin {
         Snapshot::take(&self.root_of(tree), part, &is_ignored(tree))
     }
 
-    /// Records its files as those of the departure.
+    /// Records its files as those of the departure. What the replication leaves out is not the server's, but of the twin's boot.
     pub fn record_base(&self, all: &FileSystems) -> io::Result<()> {
-        let all: io::Result<Vec<_>> = all
-            .writable()
-            .map(|tree| self.snapshot(tree, b""))
-            .collect();
+        let take = |tree: &Tree| {
+            let excluded = tree
+                .excluded
+                .iter()
+                .map(|path| path.as_os_str().as_encoded_bytes());
+            let (excluded, is_ignored) = (BTreeSet::from_iter(excluded), is_ignored(tree));
+            let is_skipped = |path: &[u8]| is_ignored(path) || excluded.contains(path);
+            Snapshot::take(&self.root_of(tree), b"", &is_skipped)
+        };
+        let all: io::Result<Vec<_>> = all.writable().map(take).collect();
         stored::remove(&self.state.join(COPIES))?;
         let bytes = postcard::to_vec(&all?).map_err(io::Error::other)?;
         atomic_file::replace(&self.state.join("base-1"), &bytes, 0o600, Durability::Full).map(drop)

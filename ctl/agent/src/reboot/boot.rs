@@ -20,6 +20,7 @@ use crate::reboot::trial;
 use nix::unistd::sethostname;
 use pmig_host::unit_name;
 use pmig_runtime::systemd::boot::await_start;
+use pmig_runtime::systemd::departure;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::FENCES;
@@ -272,8 +273,7 @@ fn start(member: &Kept) -> io::Result<()> {
             "it starts at its user's next login, if it is enabled",
         ));
     }
-    // It may still have the settings of its departure.
-    fence::refresh(unit)?;
+    departure::forget_settings(unit)?;
     // A socket does not start while its service runs.
     let mut triggers = member
         .workload

@@ -317,11 +317,12 @@ fn save_work(
         ..now.server
     };
     observer(Progress::Phase("booting the twin".into()));
-    calls::ask::<()>(
-        agent,
-        &away.peer()?,
-        &Call::Boot(away.trip, away.server.clone()),
-    )?;
+    let call = Call::Boot(away.trip, away.server.clone());
+    let mut connection = calls::open(agent, &away.peer()?, &call)?;
+    let guard = cancel.guard(connection.as_ref()).map_err(failed)?;
+    calls::receive::<()>(connection.as_mut())
+        .map_err(|failure| cancel.check().err().unwrap_or(failure))?;
+    drop((guard, connection));
     away.listeners = local_clients::listeners().map_err(failed)?;
     away.paused = now.paused;
     away.advance(Stage::Home).map_err(failed)?;

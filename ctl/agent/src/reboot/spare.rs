@@ -64,6 +64,8 @@ use std::time::Duration;
 
 /// How long a twin may take to restore the work. Its peers give up after about that time.
 const RESTORE_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// How long its boot may take, up to its agent.
+const BOOT_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// How often a twin that owns the work is looked after.
 const WATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// The socket of the agent in a twin.
@@ -131,7 +133,7 @@ fn serve(agent: &Agent, connection: &mut dyn Connection, call: Call) -> Result<(
             };
             let booted = twin
                 .write(&record)
-                .and_then(|()| run_until(twin, inside::READY));
+                .and_then(|()| run_until(twin, inside::READY, BOOT_LIMIT));
             booted.map_err(|cause| {
                 Failure::new(
                     FailureCode::RestoreFailed,
@@ -306,17 +308,17 @@ fn check(
 }
 
 /// Starts the twin unless it runs, and waits until it has made the `entry` of the shared directory.
-fn run_until(twin: &Twin, entry: &str) -> io::Result<()> {
+fn run_until(twin: &Twin, entry: &str, limit: Duration) -> io::Result<()> {
     let wait = || {
         twin.start()?;
-        let (deadline, has_come) = (Deadline::after(RESTORE_LIMIT), || {
-            twin.shared(entry).exists()
-        });
+        let (deadline, has_come) = (Deadline::after(limit), || twin.shared(entry).exists());
         while !Deadline::after(Duration::from_secs(3))
             .wait_until(Duration::from_millis(20), has_come)
         {
-            if deadline.has_passed() || !twin.is_running()? {
+            if !twin.is_running()? {
                 return Err(io::Error::other("it has stopped"));
+            } else if deadline.has_passed() {
+                return Err(io::ErrorKind::TimedOut.into());
             }
         }
         Ok(())
@@ -337,7 +339,7 @@ fn start(twin: &Twin, record: Record) -> io::Result<Fate> {
     twin.write(&record)?;
     let restore = || {
         twin.admit(&record)?;
-        run_until(twin, inside::OUTCOME)?;
+        run_until(twin, inside::OUTCOME, RESTORE_LIMIT)?;
         Outcome::load(&twin.shared(inside::OUTCOME))?.ok_or(io::ErrorKind::NotFound.into())
     };
     let outcome = restore().map_err(|error: io::Error| error.to_string());

@@ -139,3 +139,11 @@ pub(super) fn left(name: &str, is_in_place: bool) {
         DropIn::of(name).forget_in_background();
     }
 }
+
+/// Reloads systemd if a service that has [`left`] in place still has the settings of its departure.
+pub fn forget_settings(name: &str) -> io::Result<()> {
+    match DropIn::of(name).is_loaded()? {
+        true => Manager::of(name).reload()?.wait(),
+        false => Ok(()),
+    }
+}

@@ -179,7 +179,7 @@ impl DropIn {
             .try_for_each(|trigger| Self::of(trigger).unlink())
     }
 
-    fn is_loaded(&self) -> io::Result<bool> {
+    pub(super) fn is_loaded(&self) -> io::Result<bool> {
         let found = properties(Some(&self.name), "DropInPaths")?;
         Ok(word(&found, "DropInPaths").contains(DROP_IN))
     }
