@@ -14,10 +14,12 @@ use crate::guest::Guest;
 use crate::scenario::Supervisor;
 
 /// Lists where cases put the data of their services.
-const LIST_DATA: &str = "find /opt /root /srv -mindepth 1 -maxdepth 1 -user root ! -name '.*'";
-/// Cases share their servers, so the daemons' state differs by what has run before. An administrator would declare the same.
+const LIST_DATA: &str = "find /opt /root /srv -mindepth 1 -maxdepth 1 ! -name '.*'";
+/// Cases share their servers, whose data differs by what has run before. An administrator would declare the same of the daemons'
+/// state, and of the paths in `$left`.
 const DECLARE_UNUSED: &str = r#"mkdir -p /etc/pmig/services.d
-    printf '[[service]]\nunits = ["*"]\nunused = ["/home", "/var/lib", "/var/mail", "/var/spool"]\n' >/etc/pmig/services.d/unused.toml"#;
+    unused=$(printf "'%s', " /home /var/{lib,mail,spool} "${left[@]}")
+    printf "[[service]]\nunits = ['*']\nunused = [%s]\n" "$unused" >/etc/pmig/services.d/unused.toml"#;
 /// Ends the logins and jobs of the plain user, and removes his files.
 pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2>/dev/null
     rm -rf /home/user/*; find /tmp -mindepth 1 -user user -delete; true";
@@ -44,10 +46,11 @@ impl Cluster {
     pub fn stock_servers(&self) -> Result<Servers<'_>> {
         let first = self.guest(0);
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
-            // What earlier cases have left is not root's data, which a service with its own code might use.
+            // What earlier cases have left is not root's data, which a service with its own code might have written.
             let disown = format!(
-                "{LIST_DATA} | grep -vxFf /var/cache/stock-data | xargs -rd '\\n' chown -h nobody
-                find /root -mindepth 1 -maxdepth 1 -user nobody -exec rm -rf --one-file-system {{}} +"
+                "mapfile -t left < <({LIST_DATA} | grep -vxFf /var/cache/stock-data)
+                for path in \"${{left[@]}}\"; do chown -h --from root nobody \"$path\"; done
+                {DECLARE_UNUSED}"
             );
             self.in_each_guest(|_, guest| guest.run_ok(&disown))?;
             return Ok(Servers(self));
