@@ -51,7 +51,35 @@ pub(crate) fn cases() -> Vec<Case> {
     .needs(Need::Optimized)
     // The limits were counted on it.
     .kernels(&[NEWEST_KERNEL])
+    .timeout(360),
+    Case::new(
+        "pause_waits_for_no_more: flushes, programs and sleeps between the freeze and the thaw",
+        delays,
+    )
+    .counting()
+    .kernels(&[NEWEST_KERNEL])
     .timeout(360)]
+}
+
+/// A victim, its options, and how many flushes, programs and sleeps its pause has. Three flushes are of the journals, and one is of
+/// the copy of its log.
+const DELAYS: [(&str, &str, [usize; 3]); 3] = [
+    ("size=16", "--home=never", [4, 0, 0]),
+    ("size=16", "--home=always", [3, 0, 0]),
+    ("size=1 each=1 processes=16", "--home=never", [4, 0, 0]),
+];
+
+fn delays(cluster: &Cluster) -> Result<()> {
+    let counted = Counted::start(cluster)?;
+    for (victim, options, expected) in DELAYS {
+        let all = counted.delays(victim, options)?;
+        let counts = [&all.flushes, &all.executions, &all.sleeps].map(Vec::len);
+        ensure!(
+            counts == expected,
+            "{victim} {options}: {expected:?} are expected in {all:#?}"
+        );
+    }
+    Ok(())
 }
 
 /// The longest pause of a program that reads all of its 128 MiB in every turn, by the default strategy, milliseconds.

@@ -5,6 +5,8 @@
 //! The guest is both hosts. The second agent has a PID namespace, so that processes keep their PIDs, and everything is in memory: a disk
 //! would take another time on each run. The victim measures by itself for how long it has not run.
 
+use std::ops::Range;
+
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -35,6 +37,40 @@ pub struct Cost {
     pub report: Value,
 }
 
+/// What has happened while a victim stood still, besides instructions. Each entry is the line of a tracepoint.
+#[derive(Debug, Default)]
+pub struct Delays {
+    /// Requests to make files durable, of both hosts.
+    pub flushes: Vec<String>,
+    /// Programs that were started.
+    pub executions: Vec<String>,
+    /// Waits for a time, and not for an event.
+    pub sleeps: Vec<String>,
+}
+
+impl Delays {
+    /// Selects the events of `trace` that are not the victim's own, within `window` in seconds.
+    fn parse(trace: &str, window: Range<f64>) -> Self {
+        let mut all = Self::default();
+        // `request-1000075 [000] ..... 1799500000.000001: sys_fsync(fd: 0xd)`
+        for line in trace.lines().map(str::trim) {
+            let Some((head, event)) = line.split_once(": ") else {
+                continue;
+            };
+            let time = head.rsplit(' ').next().and_then(|time| time.parse().ok());
+            if time.is_some_and(|time| window.contains(&time)) && !head.starts_with("bench_victim")
+            {
+                match event.split(['(', ':']).next() {
+                    Some("sched_process_exec") => all.executions.push(line.into()),
+                    Some("sys_nanosleep" | "sys_clock_nanosleep") => all.sleeps.push(line.into()),
+                    _ => all.flushes.push(line.into()),
+                }
+            }
+        }
+        all
+    }
+}
+
 /// How long a phase took, seconds, by what `pmigctl migrate --json` has printed.
 pub fn phase(report: &Value, name: &str) -> Result<f64> {
     let phases = report["phases"].as_array().context("no phases")?;
@@ -48,7 +84,8 @@ impl<'cluster> Counted<'cluster> {
     pub fn start(cluster: &'cluster Cluster) -> Result<Self> {
         let guest = cluster.guest(0);
         guest.run_ok(&format!(
-            "insmod {MODULE} && mkdir -p /run/source /run/destination"
+            "insmod {MODULE} && mkdir -p /run/source /run/destination
+            mountpoint -q /sys/kernel/tracing || mount -t tracefs tracefs /sys/kernel/tracing"
         ))?;
         let agent = |port: u16, directory: &str| {
             format!("{TOOL} --socket {directory}/socket agent --insecure --state-dir {directory} --listen 127.0.0.1:{port}")
@@ -120,14 +157,30 @@ impl<'cluster> Counted<'cluster> {
         })
     }
 
+    /// Like [`Self::migrate_with`], but returns what a disk or a timer would add to the pause.
+    pub fn delays(&self, victim: &str, options: &str) -> Result<Delays> {
+        const INSTANCE: &str = "/sys/kernel/tracing/instances/pause";
+        const EVENTS: &str = "sched/sched_process_exec syscalls/sys_enter_{fsync,fdatasync,sync,syncfs,nanosleep,clock_nanosleep}";
+        // The guest's offset of TAI is zero, so that is the clock of the agent's log.
+        self.guest.run_ok(&format!(
+            "mkdir {INSTANCE} && cd {INSTANCE} && echo tai >trace_clock && for event in {EVENTS}; do echo 1 >events/$event/enable; done"
+        ))?;
+        let report = self.migrate_with(victim, options)?.report;
+        let downtime = report["downtime_us"].as_f64().context("no downtime")? / 1e6;
+        let trace = self
+            .guest
+            .run_ok(&format!("cat {INSTANCE}/trace && rmdir {INSTANCE}"))?;
+        // The victim's own gap also has the time in which it waits for the one CPU.
+        let frozen = r#"set -eo pipefail; line=$(grep 'name="freeze"}: done' /run/source.log | tail -1); date +%s.%N -d ${line%% *}"#;
+        let begin = self.guest.run_ok(frozen)?.trim().parse::<f64>()? - phase(&report, "freeze")?;
+        Ok(Delays::parse(&trace, begin..begin + downtime))
+    }
+
     /// How many system calls pmig makes for a migration: the tool, both agents and their vessels, from the first look at the victim to the end.
     pub fn calls(&self, victim: &str, strategy: &str) -> Result<u64> {
         const EVENT: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_enter";
         const COUNT: &str = "hist:keys=common_pid.execname";
         let guest = self.guest;
-        guest.run_ok(
-            "mountpoint -q /sys/kernel/tracing || mount -t tracefs tracefs /sys/kernel/tracing",
-        )?;
         let command = format!(
             "echo '{COUNT}' >{EVENT}/trigger
             {TOOL} --socket /run/source/socket migrate --home=never --strategy {strategy} $PID localhost:7789 >/dev/null || exit 1
