@@ -28,6 +28,8 @@ mod system_files;
 mod evidence;
 pub mod surroundings;
 
+mod areas;
+
 mod unclaimed;
 
 mod late_writes;
