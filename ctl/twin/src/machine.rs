@@ -79,15 +79,14 @@ const NOT_IN_CONTAINERS: [&str; 2] = ["incus-lxcfs", "lxcfs"];
 const EARLY: [&str; 6] = [
     "dbus.service", "modprobe@.service", "pmig-agent.service", "pmig-pids.service", "pmig-twin-enter.service", "systemd-userdbd.service",
 ];
-/// Nothing runs in a twin that lacks its firewall, or does not own the work.
+/// Nothing runs in a twin that lacks its firewall, or does not own the work. A shutdown must stop it, since systemd-halt.service waits
+/// for it too. If it remained active, its stop would close a cycle with logind and the agent.
 const ENTER: &str = "[Unit]
 Description=Wait for the server's work
-DefaultDependencies=no
-After=basic.target pmig-agent.service
+After=pmig-agent.service
 FailureAction=exit-force
 [Service]
 Type=oneshot
-RemainAfterExit=yes
 ExecStart=/usr/sbin/pmigctl twin enter
 StandardError=journal+console
 ";
