@@ -22,12 +22,17 @@ use pmig_replica::Error;
 use pmig_replica::Receiver;
 use pmig_switchover::ArrivalGuard;
 use pmig_switchover::Replicas;
+use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::mpsc;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::time::SystemTime;
+
+/// Timestamps come from a clock that is up to one tick behind.
+const TIMESTAMP_LAG: Duration = Duration::from_millis(20);
 
 /// The data that arrives. The default has none, and does nothing. Dropping it puts this host's own directories back, so it must
 /// outlive what has mounted or opened the replicas.
@@ -96,12 +101,19 @@ impl DataArrival {
         let Some(guard) = &mut self.guard else {
             return Ok(Vec::new());
         };
+        let begin = SystemTime::now() - TIMESTAMP_LAG;
         guard
             .install()
             .map_err(system_error("putting the data in place"))?;
-        let conflicts = guard
+        let mut conflicts = guard
             .conflicts()
             .map_err(system_error("comparing the data"))?;
+        // A process of this host may have written to a replica at its new path. The next round names it, and the last check follows.
+        let is_just_written = |found: &Found| {
+            let mtime = fs::symlink_metadata(&found.object).and_then(|inode| inode.modified());
+            mtime.is_ok_and(|mtime| mtime >= begin)
+        };
+        conflicts.retain(|found| self.is_complete || !is_just_written(found));
         match conflicts.is_empty() {
             true => Ok(guard.managed()),
             false => Err(Failure::not_movable(
