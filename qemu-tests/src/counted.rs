@@ -49,8 +49,8 @@ pub struct Delays {
 }
 
 impl Delays {
-    /// Selects the events of `trace` that are not the victim's own, within `window` in seconds.
-    fn parse(trace: &str, window: Range<f64>) -> Self {
+    /// Selects the events of `trace` within `window` in seconds, but for those of the victim `pid` and its children.
+    fn parse(trace: &str, pid: &str, window: Range<f64>) -> Self {
         let mut all = Self::default();
         // `request-1000075 [000] ..... 1799500000.000001: sys_fsync(fd: 0xd)`
         for line in trace.lines().map(str::trim) {
@@ -58,8 +58,9 @@ impl Delays {
                 continue;
             };
             let time = head.rsplit(' ').next().and_then(|time| time.parse().ok());
-            if time.is_some_and(|time| window.contains(&time)) && !head.starts_with("bench_victim")
-            {
+            // A line has the latest name of its task, which for a visitor is that of its deputy.
+            let is_victim = head.starts_with("bench_victim") || head.contains(&format!("-{pid} "));
+            if time.is_some_and(|time| window.contains(&time)) && !is_victim {
                 match event.split(['(', ':']).next() {
                     Some("sched_process_exec") => all.executions.push(line.into()),
                     Some("sys_nanosleep" | "sys_clock_nanosleep") => all.sleeps.push(line.into()),
@@ -173,7 +174,8 @@ impl<'cluster> Counted<'cluster> {
         // The victim's own gap also has the time in which it waits for the one CPU.
         let frozen = r#"set -eo pipefail; line=$(grep 'name="freeze"}: done' /run/source.log | tail -1); date +%s.%N -d ${line%% *}"#;
         let begin = self.guest.run_ok(frozen)?.trim().parse::<f64>()? - phase(&report, "freeze")?;
-        Ok(Delays::parse(&trace, begin..begin + downtime))
+        let pid = self.guest.run_ok("sed -n 's/^READY //p' /run/victim/log")?;
+        Ok(Delays::parse(&trace, pid.trim(), begin..begin + downtime))
     }
 
     /// How many system calls pmig makes for a migration: the tool, both agents and their vessels, from the first look at the victim to the end.

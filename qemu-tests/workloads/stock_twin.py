@@ -419,7 +419,7 @@ def resets(host: int) -> None:
     out, back = {
         SERVER: (["test -e /var/lib/pmig/reboot/commit.json", has_stage(AWAY, "away")],
                  ["test -e /.pmig-twin/files", has_stage(AWAY, "staged|back|home"), has_stage(AWAY, "back|home")]),
-        SPARE: ([has_stage(f"{twin}/twin.json", "copy"), has_stage(f"{twin}/twin.json", "owner")],
+        SPARE: ([has_stage(f"{twin}/twin.json", "copy"), "test -e /run/pmig/twins/node2/shared/ready", has_stage(f"{twin}/twin.json", "owner")],
                 [f"test -e {twin}/trees/_2f/var/lib/pmig/reboot/commit.json", has_stage(f"{twin}/twin.json", "returned")]),
     }[host]
     counts, is_over = [0], threading.Event()
@@ -446,7 +446,7 @@ def resets(host: int) -> None:
             until(SERVER, "! systemctl --quiet is-active pmig-asks && pmigctl status")
             run(SERVER, f"until test ! -e {AWAY} -a ! -e /var/lib/pmig/reboot; do pmigctl reboot --recall; sleep 2; done")
             is_answered(counts)
-            until(SPARE, "! pgrep -x redis-server")
+            until(SPARE, "! pgrep -x redis-server && test ! -e /run/pmig/twins")
             assert run(SERVER, "pgrep -x redis-server") == str(main_pid(SERVER, REDIS)), condition
             assert all(earlier < later for earlier, later in pairwise(counts)), (condition, counts)
             print(f"RESULT {counts[-1]} writes after a reset at: {condition}")
