@@ -16,10 +16,12 @@ use crate::scenario::Supervisor;
 /// Lists where cases put the data of their services.
 const LIST_DATA: &str = "find /opt /root /srv -mindepth 1 -maxdepth 1 ! -name '.*'";
 /// Cases share their servers, whose data differs by what has run before. An administrator would declare the same of the daemons'
-/// state, and of the paths in `$left`.
+/// state, of the paths in `$left`, and of the harness's disk.
 const DECLARE_UNUSED: &str = r#"mkdir -p /etc/pmig/services.d
     unused=$(printf "'%s', " /home /var/{lib,mail,spool} "${left[@]}")
-    printf "[[service]]\nunits = ['*']\nunused = [%s]\n" "$unused" >/etc/pmig/services.d/unused.toml"#;
+    declaration="[[service]]\nunits = ['*']\nunused = [%s]\n"
+    printf "$declaration" "$unused" >/etc/pmig/services.d/unused.toml
+    printf "$declaration" "'/pmig'" >/etc/pmig/services.d/harness.toml"#;
 /// Ends the logins and jobs of the plain user, and removes his files.
 pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2>/dev/null
     rm -rf /home/user/*; find /tmp -mindepth 1 -user user -delete; true";

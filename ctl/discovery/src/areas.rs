@@ -8,6 +8,8 @@ use crate::layout::classify;
 use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
+use crate::processes::Process;
+use crate::service::packages::stem;
 use crate::service::Service;
 use crate::system_files;
 use crate::system_files::Signs;
@@ -25,13 +27,17 @@ use std::path::PathBuf;
 /// How many entries one pass reads of all trees together.
 const MAX_ENTRIES: usize = if cfg!(test) { 2_000 } else { 200_000 };
 /// These are made again.
-const DISPENSABLE: [&str; 6] = [
+const DISPENSABLE: [&str; 5] = [
     "/swap.img",
     "/swapfile",
     "/var/.updated",
-    "/var/backups",
     "/var/cache",
     "/var/lib/shells.state",
+];
+/// The operating system's own entries of `/var/backups` begin so.
+#[rustfmt::skip]
+const SYSTEM_BACKUPS: [&str; 8] = [
+    "alternatives.tar", "apt.extended_states", "aptitude.pkgstates", "dpkg.", "group.bak", "gshadow.bak", "passwd.bak", "shadow.bak",
 ];
 /// The host's plumbing and housekeeping keep their state in these entries of `/var/lib` and `/var/spool`, which differ on any two hosts.
 #[rustfmt::skip]
@@ -39,10 +45,6 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "NetworkManager", "PackageKit", "anacron", "apt-listchanges", "chrony", "cloud", "dhcp", "dhcpcd", "dkms", "fail2ban", "fwupd",
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
-];
-/// With their versions left out.
-const INTERPRETERS: [&str; 9] = [
-    "bash", "dash", "java", "lua", "node", "perl", "php", "python", "ruby",
 ];
 /// Packages list it, but the administrator fills it.
 pub(crate) const WEB_ROOT: &str = "/var/www";
@@ -95,6 +97,8 @@ impl DataFile {
 pub(crate) struct Reader {
     pub(crate) uids: BTreeSet<u32>,
     gids: BTreeSet<u32>,
+    /// Whether it may compute any path.
+    has_own_code: bool,
 }
 
 impl Reader {
@@ -102,21 +106,27 @@ impl Reader {
     pub(crate) fn of(evidence: &Evidence<'_>) -> Self {
         let all = &evidence.service.processes;
         let roots = Vec::from_iter(all.iter().filter(|process| process.uid == 0));
-        let main = evidence.service.main_process().map(|main| main.pid);
-        let runs_own_code = |pid, program: &Path| {
-            let stem = name_of(program)
-                .trim_end_matches(|last: char| last == '.' || last.is_ascii_digit());
-            evidence.lists.owners(program).is_empty()
-                || Some(pid) != main && INTERPRETERS.contains(&stem)
+        let main = evidence.service.main_process();
+        // Of root's processes, only the master and the helpers of its package, such as a log rotator, run no such code.
+        let is_of_package = |process: &Process| {
+            let Some((main, program)) = main.zip(process.program.as_ref()) else {
+                return false;
+            };
+            let owners = evidence.lists.owners(program);
+            let is_helper = |owner: &&str| {
+                process.program != main.program && stem(owner) == stem(evidence.service.prefix())
+            };
+            owners
+                .iter()
+                .any(|owner| process.pid == main.pid || is_helper(owner))
         };
         let has_own_root = evidence.has_own_code
-            && (!evidence.service.has_packaged_unit()
-                || roots.iter().any(|root| {
-                    root.program
-                        .as_ref()
-                        .is_some_and(|program| runs_own_code(root.pid, program))
-                }));
-        let mut reader = Self::default();
+            && !(evidence.service.has_packaged_unit()
+                && roots.iter().all(|root| is_of_package(root)));
+        let mut reader = Self {
+            has_own_code: evidence.has_own_code,
+            ..Self::default()
+        };
         for process in all {
             if process.uid != 0 || roots.len() == all.len() || has_own_root {
                 reader.uids.insert(process.uid);
@@ -164,12 +174,16 @@ fn permitted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Returns whether `path` is one of [`OF_THE_PLUMBING`], and not the directory of a namesake that may be the `reader`.
+/// Returns whether `path` is one of [`OF_THE_PLUMBING`] or [`SYSTEM_BACKUPS`], and not the directory of a namesake that may be the `reader`.
 fn is_of_plumbing(host: &Host, path: &Path, reader: &Reader) -> io::Result<bool> {
     let is_anothers = |uid| uid == 0 || !reader.uids.is_empty() && !reader.is_account(uid);
-    let parent = path.parent().and_then(Path::to_str);
-    Ok(matches!(parent, Some("/var/lib" | "/var/spool"))
-        && OF_THE_PLUMBING.contains(&name_of(path))
+    let name = name_of(path);
+    let is_listed = match path.parent().and_then(Path::to_str) {
+        Some("/var/lib" | "/var/spool") => OF_THE_PLUMBING.contains(&name),
+        Some("/var/backups") => SYSTEM_BACKUPS.iter().any(|start| name.starts_with(start)),
+        _ => false,
+    };
+    Ok(is_listed
         && host
             .lstat(path)?
             .is_some_and(|inode| is_anothers(inode.uid())))
@@ -203,11 +217,12 @@ fn outermost(host: &Host, reader: &Reader) -> io::Result<BTreeMap<PathBuf, bool>
             continue;
         }
         if class == Class::Data || path == Path::new("/root") {
-            let is_writable = host
-                .mounts
-                .holder(&path)
-                .is_none_or(|mount| mount.is_writable());
-            found.extend(is_writable.then_some((path, inode.is_dir())));
+            // Own code may also depend on what no service writes.
+            let mount = host.mounts.holder(&path);
+            let counts = reader.has_own_code
+                || mount.is_none_or(|mount| mount.is_writable())
+                    && !path.starts_with("/var/backups");
+            found.extend(counts.then_some((path, inode.is_dir())));
         } else {
             pending.extend(permitted(host.children(&path))?.unwrap_or_default());
         }
@@ -299,12 +314,11 @@ impl Area {
     }
 }
 
-/// Each of the `passes` divides [`MAX_ENTRIES`] among the trees that the one before has not finished.
+/// Divides [`MAX_ENTRIES`] among the trees, and for own code once more among those that are not finished.
 pub(crate) fn areas(
     host: &Host,
     lists: &Lists,
     reader: &Reader,
-    passes: usize,
     [is_claimed, is_named, is_unused]: [&dyn Fn(&Path) -> bool; 3],
 ) -> io::Result<Vec<Area>> {
     let (mut paths, packaged) = (outermost(host, reader)?, lists.in_var());
@@ -321,7 +335,7 @@ pub(crate) fn areas(
         is_complete: Some(false),
     }));
     let is_unfinished = |area: &Area| area.is_complete == Some(false);
-    for _ in 0..passes {
+    for _ in 0..=u8::from(reader.has_own_code) {
         let limit = MAX_ENTRIES / trees.max(1);
         for area in areas.iter_mut().filter(|area| is_unfinished(area)) {
             area.files.clear();

@@ -997,11 +997,9 @@ fn the_own_code_of_root_may_compute_the_path_of_any_data() {
 #[ignore = "needs root"]
 fn an_application_server_of_a_package_moves_beside_other_daemons() {
     let mut host = Fixture::new();
-    host.install(
-        "apache2",
-        "",
-        "/usr/sbin/apache2 /usr/bin/rotatelogs /usr/bin/python3.13",
-    );
+    host.install("apache2-bin", "", "/usr/sbin/apache2");
+    host.install("apache2-utils", "", "/usr/bin/rotatelogs");
+    host.install("restic", "", "/usr/bin/restic");
     host.create(
         DB,
         "/var/lib/private/app/1 /var/lib/ntpsec/ /var/lib/ntpsec/drift /var/lib/db/1",
@@ -1017,10 +1015,35 @@ fn an_application_server_of_a_package_moves_beside_other_daemons() {
     start(&mut host, 8, WWW, "/usr/sbin/apache2");
     start(&mut host, 9, 0, "/usr/bin/rotatelogs");
     assert_eq!(compared(&host.discover("apache2.service")), [""; 0]);
-    start(&mut host, 10, 0, "/usr/bin/python3.13");
+    // A worker or another package's tool that runs as root may open anything.
+    for program in ["/usr/sbin/apache2", "/usr/bin/restic"] {
+        start(&mut host, 10, 0, program);
+        assert_eq!(
+            compared(&host.discover("apache2.service")),
+            ["/var/lib/db", "/var/lib/private/app"]
+        );
+        host.running.pop();
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn read_only_disks_and_backups_are_compared_for_own_code() {
+    let mut host = Fixture::new();
+    host.create(
+        0,
+        "/mnt/models/1 /var/backups/shop/1 /var/backups/dpkg.status.0",
+    );
+    host.mounts.push(MountInfo {
+        options: vec!["ro".into()],
+        ..mount("8:17", "/", "/mnt/models", "ext4")
+    });
+    host.start("plain.service", &[DB], &[]);
+    host.start("own.service", &[WWW], &[]).program = Some("/usr/local/bin/own".into());
+    assert_eq!(compared(&host.discover("plain.service")), [""; 0]);
     assert_eq!(
-        compared(&host.discover("apache2.service")),
-        ["/var/lib/db", "/var/lib/private/app"]
+        compared(&host.discover("own.service")),
+        ["/mnt/models", "/var/backups/shop"]
     );
 }
 
@@ -1298,4 +1321,7 @@ fn a_tree_that_is_too_large_is_a_risk_if_own_code_can_reach_it() {
     let unused = "[[service]]\nunits = ['own.service']\nunused = ['/data/more']";
     host.write("/etc/pmig/services.d/unused.toml", unused);
     assert_eq!(risks(&host, "own.service"), 0);
+    // The declaration does not clear a directory of its own account.
+    host.create(WWW, "/data/more/");
+    assert_eq!(summary(&host.discover("own.service")), ["Moved /data/more"]);
 }

@@ -191,13 +191,7 @@ impl<'a> Judge<'a> {
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
     let (lists, reader) = (Lists::load(host)?, Reader::default());
-    let mut areas = areas(
-        host,
-        &lists,
-        &reader,
-        1,
-        [is_claimed, &|_| false, &|_| false],
-    )?;
+    let mut areas = areas(host, &lists, &reader, [is_claimed, &|_| false, &|_| false])?;
     areas.retain(|area| {
         !(area.path.ancestors().any(is_claimed)
             || (area.is_complete == Some(true) && area.files.is_empty()))
@@ -233,18 +227,11 @@ pub(crate) fn of_service(
             || !evidence.may_use(path) && evidence.is_of_rival(path)
             || above.any(|above| claimed.contains(above.as_os_str()))
     };
-    let passes = if evidence.has_own_code { 2 } else { 1 };
     // Runtimes contain the names of /root and /tmp.
     let is_named =
         |path: &Path| is_searched(path) && classify(path) == Class::Data && evidence.names(path);
     let is_unused = |path: &Path| !evidence.may_use(path) && evidence.has_own_code;
-    let mut areas = areas(
-        host,
-        lists,
-        &reader,
-        passes,
-        [&is_known, &is_named, &is_unused],
-    )?;
+    let mut areas = areas(host, lists, &reader, [&is_known, &is_named, &is_unused])?;
     areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
     let mut room = files::MAX_BYTES;
     for area in &areas {

@@ -4,7 +4,7 @@
 pub(crate) mod configuration;
 mod logins;
 mod logs;
-mod packages;
+pub(crate) mod packages;
 mod user;
 
 use crate::claim::Claim;

@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 
 /// Returns the letters that a name begins with: `php` of `php8.4-fpm`.
-fn stem(name: &str) -> &str {
+pub(crate) fn stem(name: &str) -> &str {
     name.split(|letter: char| !letter.is_ascii_alphabetic())
         .next()
         .unwrap_or(name)
