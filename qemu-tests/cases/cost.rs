@@ -61,12 +61,12 @@ pub(crate) fn cases() -> Vec<Case> {
     .timeout(360)]
 }
 
-/// A victim, its options, and how many flushes, programs and sleeps its pause has. Three flushes are of the journals, and one is of
+/// A victim, its options, and how many flushes, programs and sleeps its pause has. Two flushes are of the journals, and one is of
 /// the copy of its log.
 const DELAYS: [(&str, &str, [usize; 3]); 3] = [
-    ("size=16", "--home=never", [4, 0, 0]),
-    ("size=16", "--home=always", [3, 0, 0]),
-    ("size=1 each=1 processes=16", "--home=never", [4, 0, 0]),
+    ("size=16", "--home=never", [3, 0, 0]),
+    ("size=16", "--home=always", [2, 0, 0]),
+    ("size=1 each=1 processes=16", "--home=never", [3, 0, 0]),
 ];
 
 fn delays(cluster: &Cluster) -> Result<()> {

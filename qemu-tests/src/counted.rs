@@ -172,8 +172,8 @@ impl<'cluster> Counted<'cluster> {
             .guest
             .run_ok(&format!("cat {INSTANCE}/trace && rmdir {INSTANCE}"))?;
         // The victim's own gap also has the time in which it waits for the one CPU.
-        let frozen = r#"set -eo pipefail; line=$(grep 'name="freeze"}: done' /run/source.log | tail -1); date +%s.%N -d ${line%% *}"#;
-        let begin = self.guest.run_ok(frozen)?.trim().parse::<f64>()? - phase(&report, "freeze")?;
+        let frozen = r"sed -n 's/.*frozen_at_ns=\([0-9]*\).*/\1/p' /run/source.log | tail -1";
+        let begin = self.guest.run_ok(frozen)?.trim().parse::<f64>()? / 1e9;
         let pid = self.guest.run_ok("sed -n 's/^READY //p' /run/victim/log")?;
         Ok(Delays::parse(&trace, pid.trim(), begin..begin + downtime))
     }

@@ -13,7 +13,7 @@
 //! | source | `committed` | the destination owns the process, provided that it reported ready |
 //! | source | `aborted` | the process stayed; equivalent to no entry |
 //! | source | `done` | the frozen copy has been killed |
-//! | destination | `ready` | the source may commit at any time |
+//! | destination | `ready` | written before the freeze: the source may commit once it is told that the copy is built |
 //! | destination | `running` | decided: the process runs here |
 //! | destination | `aborted` | decided: it never ran here |
 //! | destination | `released` | the source will not query again |

@@ -8,6 +8,7 @@ use pmig_proto::CopyMode;
 use pmig_proto::ObstacleReport;
 use pmig_resources::container;
 use pmig_resources::data::resource::workload_among;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::container::image::EngineKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
@@ -33,6 +34,8 @@ pub(crate) struct Survey {
     pub(crate) ports: Vec<u8>,
     /// On the source, for a service whose data goes along.
     pub(crate) late_writes: Option<LateWrites>,
+    /// On the source, if it has anything to forward: the ports at which it goes on listening.
+    pub(crate) forwarded_ports: Option<Vec<Port>>,
 }
 
 impl Survey {

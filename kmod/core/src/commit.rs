@@ -23,7 +23,7 @@ pub enum State {
     Aborted,
     /// Source: the frozen copy is gone, or a checkpoint with `--stop` has taken its place.
     Done,
-    /// Destination: waits for the decision.
+    /// Destination: builds the copy, or waits for the decision.
     Ready,
     /// Destination: the process runs here.
     Running,

@@ -42,7 +42,7 @@ enum Copy {
 enum Step {
     /// Source: waits until the destination is ready. Destination: builds the copy.
     Begin,
-    /// It has told the module that the copy outlives it, and is about to write that down.
+    /// It has told the module that the copy outlives it. The source is about to write that down, and the destination to say so.
     Note,
     /// Source: it has decided, and waits for the destination. Destination: it waits for the decision.
     Wait,
@@ -224,6 +224,11 @@ impl Hosts {
             (Role::Source, Step::Wait) if self.is_running_told => self.settle(role, Deed::LetGo),
             (Role::Source, Step::Wait) if !is_connected => self.source.step = Step::Doubt,
             (Role::Destination, Step::Begin)
+                if is_connected && self.destination.noted.is_none() =>
+            {
+                self.destination.noted = Some(State::Ready);
+            }
+            (Role::Destination, Step::Begin)
                 if is_connected && self.recall == Some(Recall::Served) =>
             {
                 self.recall = Some(Recall::Recalled);
@@ -245,7 +250,6 @@ impl Hosts {
             }
             (Role::Destination, Step::Begin) => self.settle(role, Deed::GiveUp),
             (Role::Destination, Step::Note) => {
-                self.destination.noted = Some(State::Ready);
                 self.destination.step = Step::Wait;
                 self.is_ready = is_connected;
             }

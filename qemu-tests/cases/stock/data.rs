@@ -47,6 +47,14 @@ pub(super) fn cases() -> Vec<Case> {
     });
     let others = [
         scenario(
+            "pause_waits_for_no_more: of a service with data and hooks",
+            "stock_delays.py services",
+        ),
+        scenario(
+            "pause_waits_for_no_more: of a container with a volume",
+            "stock_delays.py container",
+        ),
+        scenario(
             "untouched_files_arrive: the pause with 10,000 in a volume, and with one",
             "stock_pauses.py volume 10000 1",
         )

@@ -10,7 +10,7 @@
 //! | destination, committed | ready | queries the source |
 //! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
 //! | destination, committed | running, as one of a group | thaws, and retries that: the others may run |
-//! | destination, committed | nothing | kills: the source was never told that it is ready |
+//! | destination, committed | aborted, or nothing | kills: the source has kept its copy |
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
 //! | none, after a reboot | a workload is ready, and another of its group running | journals that it runs here too, and starts it |
@@ -123,7 +123,11 @@ fn recover_session(
 ) -> Result<(), Failure> {
     let role = Role::from(session.role);
     let migration = session.migration;
-    let entry = agent.journal.entry(migration, role);
+    let mut entry = agent.journal.entry(migration, role);
+    // `ready` is journaled before the processes have their PIDs.
+    if let Some(entry) = entry.as_mut().filter(|entry| entry.state == State::Ready) {
+        entry.pid = parked.pid();
+    }
     tracing::warn!(%migration, %role, pid = session.pid, state = ?entry.as_ref().map(|entry| entry.state),
         "the previous agent left a frozen process behind");
     let noted = match (role, &entry) {
@@ -167,7 +171,7 @@ fn recover_session(
 fn recover_entry(agent: &Agent, migration: MigrationId, entry: Entry) -> Result<(), Failure> {
     match commit::recovers_note(entry.state) {
         Some(Deed::GiveUp) => {
-            tracing::warn!(%migration, "a process that was ready here is gone and never ran");
+            tracing::warn!(%migration, "a process that was arriving is gone, and never ran here");
             agent.journal.write(
                 migration,
                 Entry {

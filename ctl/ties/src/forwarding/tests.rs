@@ -233,7 +233,7 @@ impl Agents {
             plan: None,
             session: None,
         };
-        transition::depart(&self.tables[0], record.clone(), plan)?;
+        transition::depart(&self.tables[0], record.clone(), plan, None)?;
         transition::before_kill(&self.tables[0], (record.id, Role::Source));
         Ok(record)
     }

@@ -16,6 +16,7 @@ use pmig_proto::Role;
 use pmig_relay::channel;
 use pmig_relay::spec::Endpoint;
 use pmig_resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_resources::ties::forwarding::transplant::transplant;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::net;
@@ -25,9 +26,49 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+/// The record of a departure, on disk since before the freeze. It is removed on drop.
+#[derive(Debug)]
+pub struct Intent {
+    table: Arc<TieTable>,
+    record: Option<OutletRecord>,
+}
+
+impl Intent {
+    /// Records that this host is to forward `ports`. If the workload stays, the records of its switchover end that.
+    pub fn write(
+        table: Arc<TieTable>,
+        mut record: OutletRecord,
+        ports: Vec<Port>,
+    ) -> io::Result<Self> {
+        // It may have connections at the freeze, which a crash of this host must end.
+        record.session = Some(Session {
+            id: record.id,
+            forwarder: None,
+        });
+        (record.ports, record.plan) = (ports, Some(ForwardingPlan::default()));
+        let saved = table.forwardings.save_outlet(&record, Durability::Full);
+        let record = Some(record);
+        saved.and(Ok(Self { table, record }))
+    }
+}
+
+impl Drop for Intent {
+    fn drop(&mut self) {
+        if let Some(record) = &self.record {
+            self.table.forwardings.unlink_outlet(record.id);
+        }
+    }
+}
 
 /// On the source, before the module commits.
-pub fn depart(table: &TieTable, mut record: OutletRecord, plan: ForwardingPlan) -> io::Result<()> {
+pub fn depart(
+    table: &TieTable,
+    mut record: OutletRecord,
+    plan: ForwardingPlan,
+    mut intent: Option<Intent>,
+) -> io::Result<()> {
     record.session = (!plan.connections.is_empty()).then_some(Session {
         id: record.id,
         forwarder: None,
@@ -35,11 +76,16 @@ pub fn depart(table: &TieTable, mut record: OutletRecord, plan: ForwardingPlan) 
     record.ports.clone_from(&plan.ports);
     record.plan = Some(plan);
     // This host may crash before the release, and must forward after its boot.
-    let saved = table.forwardings.save_outlet(&record, Durability::Full);
+    let intended = intent.as_ref().and_then(|own| own.record.as_ref());
+    let saved = match intended.is_some_and(|intended| intended.ports == record.ports) {
+        true => table.forwardings.save_frozen(&record),
+        false => table.forwardings.save_outlet(&record, Durability::Full),
+    };
     // Its thread saves it again, and reports a failure.
     if record.session.is_some() {
         saved?;
     }
+    intent.iter_mut().for_each(|own| own.record = None);
     table.forwardings.add_outlet(record.into());
     Ok(())
 }
@@ -275,13 +321,56 @@ mod tests {
             plan: None,
             session: None,
         };
-        depart(&table, record, ForwardingPlan::default())?;
+        depart(&table, record, ForwardingPlan::default(), None)?;
         let events = Vec::from_iter(inotify.read_events()?.iter().map(|event| event.mask));
         let expected = [
             AddWatchFlags::IN_MOVED_TO,
             AddWatchFlags::IN_OPEN | AddWatchFlags::IN_ISDIR,
         ];
         assert!(events.ends_with(&expected), "{events:?}");
+        Ok(())
+    }
+
+    /// A crash of the host may leave a file that was not synced empty, or lose it.
+    #[test]
+    fn the_next_agent_has_the_frozen_record_or_else_the_intent() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let load = || Arc::new(TieTable::load(&state.path().join("ties")));
+        let id = MigrationId::from_bytes([1; 16]);
+        let destination = PeerAddress {
+            host: "new".into(),
+            port: 1,
+        };
+        let record =
+            |pid| OutletRecord::new(id, (&Workload::default()).into(), pid, destination.clone());
+        let ports = |number| {
+            vec![Port::Tcp {
+                address: ([0; 4], number).into(),
+                is_v6_only: false,
+            }]
+        };
+        let found = || {
+            let record = lock(&*load().forwardings.outlet(id)?).record.clone();
+            Some((record.pid, record.ports))
+        };
+        drop(Intent::write(load(), record(1), ports(80))?);
+        assert_eq!(found(), None);
+
+        let directory = state.path().join("forwarding");
+        for (frozen, after_crash) in [(80, 1), (81, 2)] {
+            let table = load();
+            let intent = Intent::write(table.clone(), record(1), ports(80))?;
+            let plan = ForwardingPlan {
+                ports: ports(frozen),
+                ..ForwardingPlan::default()
+            };
+            depart(&table, record(2), plan, Some(intent))?;
+            assert_eq!(found(), Some((2, ports(frozen))));
+            std::fs::write(directory.join(format!("{id}.frozen")), "")?;
+            assert_eq!(found(), Some((after_crash, ports(frozen))));
+            after_thaw(&table, (id, Role::Source));
+            assert_eq!(directory.read_dir()?.count(), 0);
+        }
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use pmig_resources::ties::forwarding::capture::ForwardingPlan;
 use pmig_resources::ties::forwarding::port::Port;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::stored;
 use pmig_sys::stored::Stored;
 use pmig_sys::sync::lock;
@@ -36,6 +37,8 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 const OUTLET: &str = "outlet";
+/// An outlet as of the freeze, which is not synced. It stands for the [intent](crate::forwarding::transition::Intent) in its file.
+const FROZEN: &str = "frozen";
 const INLET: &str = "inlet";
 /// The file that tells the next agent that this host has been shut down.
 const SHUTDOWN: &str = "shutdown";
@@ -205,7 +208,7 @@ impl Forwardings {
             is_due: Default::default(),
         };
         for record in OutletRecord::load_all(&all.directory, OUTLET) {
-            match record {
+            match record.and_then(|record| all.latest(record)) {
                 Ok(record) => all.add_outlet(record.into()),
                 Err(error) => report(&error),
             }
@@ -217,6 +220,19 @@ impl Forwardings {
             }
         }
         all
+    }
+
+    /// Returns the [`FROZEN`] record in place of an intent, unless a crash of this host has left it empty or lost it.
+    fn latest(&self, record: OutletRecord) -> io::Result<OutletRecord> {
+        let path = self.path(record.id, FROZEN);
+        let size = path
+            .metadata()
+            .unless_gone()?
+            .map_or(0, |inode| inode.len());
+        match record.plan.is_some() && size != 0 {
+            true => Ok(OutletRecord::load(&path)?.unwrap_or(record)),
+            false => Ok(record),
+        }
     }
 
     fn path(&self, id: MigrationId, kind: &str) -> PathBuf {
@@ -261,12 +277,23 @@ impl Forwardings {
         record: &OutletRecord,
         durability: Durability,
     ) -> io::Result<()> {
-        self.write(&self.path(record.id, OUTLET), record, durability)
+        self.write(&self.path(record.id, OUTLET), record, durability)?;
+        self.unlink(record.id, FROZEN);
+        Ok(())
+    }
+
+    pub(crate) fn save_frozen(&self, record: &OutletRecord) -> io::Result<()> {
+        self.write(&self.path(record.id, FROZEN), record, Durability::Volatile)
+    }
+
+    pub(crate) fn unlink_outlet(&self, id: MigrationId) {
+        self.unlink(id, FROZEN);
+        self.unlink(id, OUTLET);
     }
 
     pub(crate) fn remove_outlet(&self, id: MigrationId) {
         if lock(&self.outlets).remove(&id).is_some() {
-            self.unlink(id, OUTLET);
+            self.unlink_outlet(id);
         }
     }
 

@@ -13,11 +13,13 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
+use pmig_proto::MigrationId;
 use pmig_relay::spec::Endpoint;
 use pmig_resources::ties::deputy;
 use pmig_resources::ties::forwarding::capture;
 use pmig_resources::ties::forwarding::capture::Circumstances;
 use pmig_resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_runtime::lifecycle::ports;
 use pmig_runtime::systemd::manager;
@@ -26,11 +28,15 @@ use pmig_sys::process::copy_descriptor;
 use pmig_sys::setns;
 use pmig_ties::forwarding::inlet;
 use pmig_ties::forwarding::transition;
+use pmig_ties::forwarding::transition::Intent;
 use pmig_ties::forwarding_table::OutletRecord;
 use pmig_ties::forwarding_table::WorkloadId;
 use pmig_ties::table::TieTable;
+use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+
+const RECORD: &str = "the record of the forwarding";
 
 #[derive(Debug)]
 pub(super) struct SourceForwarding {
@@ -38,6 +44,7 @@ pub(super) struct SourceForwarding {
     workload: WorkloadId,
     circumstances: Circumstances,
     plan: ForwardingPlan,
+    intent: Option<Intent>,
 }
 
 impl SourceForwarding {
@@ -109,12 +116,13 @@ impl SourceForwarding {
                 ..Circumstances::default()
             },
             plan: ForwardingPlan::default(),
+            intent: None,
         }))
     }
 
     /// See [`capture::lift`]. Returns the notes.
     pub(super) fn lift(&mut self, tree: &mut Tree, is_frozen: bool) -> Result<Vec<Found>, Failure> {
-        let failed = |error: std::io::Error| {
+        let failed = |error: io::Error| {
             Failure::new(
                 FailureCode::CaptureFailed,
                 format!("cannot describe the connections that stay: {error}"),
@@ -128,9 +136,44 @@ impl SourceForwarding {
         Ok(notes)
     }
 
+    /// Returns the ports of the last [`Self::lift`], unless that has found nothing to forward.
+    pub(super) fn ports(&self) -> Option<Vec<Port>> {
+        (self.plan != ForwardingPlan::default()).then(|| self.plan.ports.clone())
+    }
+
+    fn record(
+        &self,
+        (migration, pid): (MigrationId, u32),
+        plan: &Plan,
+    ) -> io::Result<OutletRecord> {
+        let destination = plan
+            .destination
+            .clone()
+            .ok_or(io::ErrorKind::NotConnected)?;
+        Ok(OutletRecord::new(
+            migration,
+            self.workload.clone(),
+            pid,
+            destination,
+        ))
+    }
+
+    /// Records the `ports` of the survey before the freeze, which spares the pause a flush unless they change.
+    pub(super) fn intend(
+        &mut self,
+        of: (MigrationId, u32),
+        plan: &Plan,
+        ports: Vec<Port>,
+    ) -> Result<(), Failure> {
+        let record = self.record(of, plan);
+        let intent = record.and_then(|record| Intent::write(self.table.clone(), record, ports));
+        self.intent = Some(intent.map_err(system_error(RECORD))?);
+        Ok(())
+    }
+
     /// Has the module leave the relayed connections alone, and makes the plan outlive this agent.
     pub(super) fn commit(self, frozen: &mut Frozen, plan: &Plan) -> Result<(), Failure> {
-        let failed = system_error("the record of the forwarding");
+        let failed = system_error(RECORD);
         if self.plan == ForwardingPlan::default() {
             return Ok(());
         }
@@ -140,11 +183,10 @@ impl SourceForwarding {
                 frozen.kernel.stay(frozen.session, socket.as_fd())?;
             }
         }
-        let destination = plan.destination.clone();
-        let destination =
-            destination.ok_or_else(|| failed(std::io::ErrorKind::NotConnected.into()))?;
         let pid = frozen.pids.first().copied().unwrap_or(0);
-        let record = OutletRecord::new(frozen.migration, self.workload, pid, destination);
-        transition::depart(&self.table, record, self.plan).map_err(failed)
+        let record = self
+            .record((frozen.migration, pid), plan)
+            .map_err(&failed)?;
+        transition::depart(&self.table, record, self.plan, self.intent).map_err(failed)
     }
 }

@@ -71,6 +71,7 @@ use pmig_resources::ghost_files::capture::Content;
 use pmig_resources::homefs::export::Export;
 use pmig_resources::namespaces::census::Census;
 use pmig_resources::siblings::census::FrozenGroup;
+use pmig_resources::ties::forwarding::port::Port;
 use pmig_runtime::lifecycle::exec;
 use pmig_runtime::runtime::Departure;
 use pmig_state::capture::leftovers::Leftovers;
@@ -100,6 +101,8 @@ pub(crate) struct HostSource {
     survey: Tree,
     /// See [`Survey::late_writes`].
     late_writes: Option<LateWrites>,
+    /// See [`Survey::forwarded_ports`]. They are taken when they are recorded.
+    forwarded_ports: Option<Vec<Port>>,
     /// The captured processes, if files are copied.
     tree: Tree,
     files: SourceFiles,
@@ -239,6 +242,11 @@ impl Source for HostSource {
     }
 
     fn wait_until_idle(&mut self) -> Result<(), Failure> {
+        if let Some((forwarding, ports)) = self.forwarding.as_mut().zip(self.forwarded_ports.take())
+        {
+            let pid = self.survey.first().map_or(0, |first| first.host_pid());
+            forwarding.intend((self.frozen.migration, pid), &self.plan, ports)?;
+        }
         // That leaves little for the pause. What it finds is found again there, unless it has gone.
         if self.late_writes.is_some() {
             self.find_late_writes(&members(&self.plan.request.target)?)?;

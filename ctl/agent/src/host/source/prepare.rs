@@ -80,6 +80,7 @@ impl HostSource {
             plan: plan.clone(),
             survey: known,
             late_writes: survey.late_writes.clone(),
+            forwarded_ports: survey.forwarded_ports.clone(),
             tree: Tree::default(),
             files: SourceFiles {
                 copies: survey.copies,

@@ -147,6 +147,7 @@ impl HostMachine {
         let has_launcher = discovery.is_some_and(|discovery| discovery.workload.launcher.is_some());
         let (mut parted, mut of_user) = (None, Vec::new());
         let mut causes = NamespaceCauses::default();
+        let mut forwarded_ports = None;
         let mut selector = Selector {
             machine: self,
             kernel: None,
@@ -240,6 +241,7 @@ impl HostMachine {
             selector.found.extend(chattr::lost_flags(&tree));
             if let Some(mut forwarding) = forwarding {
                 selector.found.extend(forwarding.lift(&mut tree, false)?);
+                forwarded_ports = forwarding.ports();
             }
             drop(still.take());
             digests::describe(&mut tree, CaptureMode::Running)
@@ -313,6 +315,7 @@ impl HostMachine {
             is_odd,
             user: String::new(),
             ports,
+            forwarded_ports,
             late_writes: discovery.and_then(|discovery| discovery.late_writes.clone()),
         })
     }

@@ -6,6 +6,7 @@ use crate::history::name_of;
 use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Destination;
+use crate::machine::Parked;
 use crate::migrate::destination::DestinationRun;
 use crate::shared::doubt;
 use crate::shared::doubt::Doubt;
@@ -26,7 +27,6 @@ use pmig_proto::Supplied;
 use pmig_proto::Target;
 use pmig_wire::message::MessageKind;
 use std::cell::OnceCell;
-use std::thread;
 use std::time::Duration;
 
 /// How long to wait for the source's `Released`, which does not affect the outcome.
@@ -36,62 +36,70 @@ const RELEASED_LIMIT: Duration = Duration::from_secs(10);
 const DECISION_LIMIT: Duration = Duration::from_secs(30);
 
 impl DestinationRun<'_> {
-    /// Finishes the restore, parks the processes so that they outlive this agent, and journals `ready`. On failure the
-    /// source has not been told `ready`, so the copy is killed or left in `held`.
+    /// Returns a copy whose first process is `pid`, and whose outcome the source decides.
+    fn doubt(&self, pid: u32, parked: Option<Box<dyn Parked>>) -> Doubt {
+        let entry = Entry {
+            role: Role::Destination,
+            state: State::Ready,
+            pid,
+            peer: self.peer.clone(),
+            peer_journal: self.hello.journal,
+        };
+        Doubt::new(
+            self.migration,
+            entry,
+            parked,
+            self.agent.options.doubt_first_delay,
+        )
+    }
+
+    /// Journals `ready` around `restore`, and `aborted` if that fails. The entry has no effect until the source receives `Ready`,
+    /// so the pause need not wait for it.
+    pub(super) fn journaled<T>(
+        &mut self,
+        pid: u32,
+        restore: impl FnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (agent, mut intent) = (self.agent, self.doubt(pid, None));
+        let written = agent.journal.write(self.migration, intent.entry.clone());
+        written.map_err(|error| {
+            self.abort_first(Failure::from(error).in_phase(Phase::Prepare.name()))
+        })?;
+        let failure = match restore(self) {
+            Ok(restored) => return Ok(restored),
+            Err(failure) => self.abort_first(failure),
+        };
+        let noted = agent.journal.entry(self.migration, Role::Destination);
+        if noted.is_some_and(|entry| entry.state == State::Ready)
+            && !agent.is_ended()
+            && let Err(undo) = intent.give_up_here(agent)
+        {
+            tracing::warn!(%undo, "cannot journal the abort");
+        }
+        Err(failure)
+    }
+
+    /// Finishes the restore, and parks the processes so that they outlive this agent. On failure the source has not been told
+    /// `ready`, so the copy is killed or left in `held`.
     pub(super) fn rebuild(
         &mut self,
         held: &mut Option<Box<dyn Destination>>,
         postcopy: Vec<Box<dyn Connection>>,
     ) -> Result<(Doubt, Ready), Failure> {
-        let (agent, migration, cancel) = (self.agent, self.migration, self.cancel.clone());
-        let (peer, peer_journal) = (self.peer.clone(), self.hello.journal);
+        let agent = self.agent;
         let unbuilt = || Failure::new(FailureCode::SystemError, "no process was restored");
         let mut made = None;
         let result = self.phases.run(Phase::Rebuild, |_| {
             // It opens the changed files, which restored leases and inotify watches would notice.
             self.data.sync()?;
-            let vessel = held.as_mut().ok_or_else(unbuilt)?;
-            let entry = Entry {
-                role: Role::Destination,
-                state: State::Ready,
-                pid: vessel.pid(),
-                peer,
-                peer_journal,
-            };
-            let doubt = |parked| {
-                let first_delay = agent.options.doubt_first_delay;
-                Doubt::new(migration, entry.clone(), parked, first_delay)
-            };
-            // Write the journal in parallel with the restore: the entry has no effect until the source receives
-            // `Ready`.
-            let (built, written) = thread::scope(|scope| {
-                let writer = scope.spawn(|| agent.journal.write(migration, entry.clone()));
-                let built = held
-                    .as_mut()
-                    .ok_or_else(unbuilt)
-                    .and_then(|vessel| vessel.rebuild(postcopy))
-                    .and_then(|rebuilt| {
-                        self.data.verify()?;
-                        let parked = held.take().ok_or_else(unbuilt)?.commit()?;
-                        self.data.keep();
-                        Ok((parked, rebuilt))
-                    });
-                (built, writer.join())
-            });
-            match built {
-                Ok((parked, ready)) => made = Some((doubt(Some(parked)), ready)),
-                Err(failure) => {
-                    if let Err(undo) = doubt(None).give_up_here(agent) {
-                        tracing::warn!(%undo, "cannot journal the abort");
-                    }
-                    return Err(failure);
-                }
-            }
+            let ready = held.as_mut().ok_or_else(unbuilt)?.rebuild(postcopy)?;
+            self.data.verify()?;
+            made = Some((held.take().ok_or_else(unbuilt)?.commit()?, ready));
+            self.data.keep();
             // From here on only the source decides.
-            cancel.seal()?;
-            let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
-            Ok(written.map_err(died)??)
+            self.cancel.seal()
         });
+        let made = made.map(|(parked, ready)| (self.doubt(parked.pid(), Some(parked)), ready));
         match (result, made) {
             (Ok(()), Some(made)) => Ok(made),
             (Ok(()), None) => Err(unbuilt()),

@@ -168,15 +168,14 @@ impl DestinationRun<'_> {
             Err(failure) if held.is_some() => return Err(self.abort_first(failure)),
             prepared => prepared?,
         };
-        let fill = || {
+        self.journaled(admitted.survey.pid, |run| {
             let vessel = held.insert(vessel).as_mut();
-            let pages = self.precopy(vessel, pages, request.streams, answer)?;
-            let captured = self.freeze()?;
-            self.capture(vessel, &captured, admitted, request.copies)?;
-            let postcopy = self.transfer(vessel, pages)?;
-            self.rebuild(&mut held, postcopy)
-        };
-        fill().map_err(|failure| self.abort_first(failure))
+            let pages = run.precopy(vessel, pages, request.streams, answer)?;
+            let captured = run.freeze()?;
+            run.capture(vessel, &captured, admitted, request.copies)?;
+            let postcopy = run.transfer(vessel, pages)?;
+            run.rebuild(&mut held, postcopy)
+        })
     }
 
     /// Aborts before the vessel is torn down, which may take seconds: the processes stay frozen until the source is told.

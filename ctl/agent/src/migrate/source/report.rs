@@ -86,6 +86,13 @@ impl SourceRun<'_> {
         let thawed_at = decided.thawed_at_ns.map_or_else(realtime_ns, |time| {
             time.saturating_sub(peer.clock_offset_ns)
         });
+        // Each time is by its host's clock, so that the pause can be found in a trace or a log of either.
+        tracing::info!(
+            frozen_at_ns = held.frozen_at,
+            thawed_at_ns = decided.thawed_at_ns,
+            clock_offset_ns = peer.clock_offset_ns,
+            "paused"
+        );
         Migrated {
             page_wait_us: decided.page_wait_us,
             workloads: Vec::from_iter(admitted.survey.workload_name()),

@@ -20,6 +20,9 @@ use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
 use crate::undo_log::network::HostVeth;
 use crate::undo_log::network::NatMapping;
+use nix::errno::Errno;
+use nix::sys::statfs::statfs;
+use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
@@ -124,6 +127,13 @@ impl Stored for UndoLog {
     const MODE: u32 = 0o666;
 }
 
+/// Returns whether `path` is known to be on a tmpfs, once its directories exist.
+fn is_in_memory(path: &Path) -> bool {
+    let mut above = path.ancestors().skip(1).map(statfs);
+    let found = above.find(|found| !matches!(found, Err(Errno::ENOENT)));
+    found.is_some_and(|found| found.is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC))
+}
+
 impl UndoLog {
     /// Creates an empty log for a migration, to be stored in `directory`.
     pub fn new(directory: &Path, migration: MigrationId) -> Self {
@@ -179,13 +189,20 @@ impl UndoLog {
         self.store(path, durability)
     }
 
-    /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is
-    /// it synced, since the processes wait for that.
+    /// Returns whether the log names state that survives a reboot: files on a disk, or what other programs persist. Only then is
+    /// it synced, since the processes wait for that. The drop-ins of a service are in `/run`.
     fn outlives_host(&self) -> bool {
         let has_left = !self.leaving.is_empty() || !self.unplugged.is_empty();
         let has_container = self.container.is_some() || self.left_container.is_some();
-        let has_service = self.service.is_some() || self.departs.is_some();
-        self.has_files() || has_left || has_container || has_service
+        let mut created = self
+            .entries
+            .iter()
+            .map(|one| &one.path)
+            .chain(&self.directories);
+        let has_changes = !self.removed.is_empty() || !self.directory_changes.is_empty();
+        // The caller need not be in their view.
+        let lasts = |path: &Vec<u8>| self.has_other_root || !is_in_memory(path_of(path));
+        has_left || has_container || has_changes || created.any(lasts)
     }
 
     /// Returns who changes its files, if it has any.
