@@ -2,6 +2,7 @@
 //! Decides how long the kernel may cache entries and attributes, ends that when the server tells of a change, and
 //! prefetches them.
 
+use crate::client::cached::Listing;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
@@ -56,6 +57,10 @@ impl Client {
         let end = end.or(node.pin.map(|_| answer.asked_at + CACHE_TIME));
         // A later write would have changed them.
         let until = end.filter(|_| status.is_watched && node.cached.writes == 0);
+        // The server ends an idle watch without a word.
+        if node.cached.attributes_time().is_zero() {
+            node.cached.listing = Listing::Unknown;
+        }
         (node.attributes, node.cached.asked_at) = (status.attributes, Some(answer.asked_at));
         (node.cached.attributes_until, node.cached.is_stale) = (until, false);
         node.cached.is_exclusive = status.is_exclusive && self.origin.is_some();
@@ -112,6 +117,7 @@ impl Client {
             Change::Directory(_, own) => {
                 if let Some(node) = self.nodes.get_mut(id) {
                     (node.attributes, node.cached.is_stale) = (own, false);
+                    node.cached.listing = Listing::Unknown;
                 }
             }
         }
@@ -218,6 +224,11 @@ impl Client {
         self.pruned_at = Instant::now();
         self.retries.prune();
         self.prune_leases();
+        for node in self.nodes.values_mut() {
+            if node.cached.attributes_time().is_zero() {
+                node.cached.listing = Listing::Unknown;
+            }
+        }
         let are_many = self.nodes.numbered() > MANY_NODES;
         let idle = self.nodes.iter().filter(|(_, node)| {
             node.handles.is_empty()

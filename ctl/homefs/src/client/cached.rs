@@ -2,7 +2,10 @@
 //! What the kernel has cached of a node, and until when.
 
 use crate::protocol::Attributes;
+use crate::protocol::Handle;
 use crate::protocol::Time;
+use pmig_sys::file::DirectoryEntry;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -14,6 +17,16 @@ pub(super) type Stamp = (u64, Time, Time);
 
 pub(super) fn stamp(own: &Attributes) -> Stamp {
     (own.size, own.times[1], own.times[2])
+}
+
+/// The entries of a directory. They are valid for as long as its attributes stay so without a gap.
+#[derive(Debug, Default)]
+pub(super) enum Listing {
+    #[default]
+    Unknown,
+    /// Those that an open file has read so far.
+    Reading(Handle, Vec<DirectoryEntry>),
+    Known(Arc<[DirectoryEntry]>),
 }
 
 /// What is cached of a node.
@@ -30,6 +43,7 @@ pub(super) struct Cached {
     pub(super) is_prefetched: bool,
     /// For a directory that was listed: the lookups since.
     pub(super) lookups: Option<u8>,
+    pub(super) listing: Listing,
     /// The version of the file that the page cache has.
     pub(super) pages: Option<Stamp>,
     /// The version whose attributes the kernel was last given.
@@ -72,5 +86,6 @@ impl Cached {
     /// Notes that the file has changed, or is about to.
     pub(super) fn outdate(&mut self) {
         (self.is_stale, self.is_prefetched, self.content) = (true, false, None);
+        self.listing = Listing::Unknown;
     }
 }

@@ -15,7 +15,6 @@ use crate::client::locks::lock_of;
 use crate::client::locks::WHOLE;
 use crate::client::nodes::Entry;
 use crate::client::replies::attributes;
-use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
 use crate::client::replies::time_of;
 use crate::client::replies::type_bits;
@@ -405,25 +404,7 @@ impl Filesystem for Requests {
         offset: u64,
         reply: ReplyDirectory,
     ) {
-        let make = move |_: &mut Client| Some(Call::List(handle.0, offset));
-        self.call(
-            (request, &[]),
-            reply,
-            make,
-            move |client, answer, mut reply| {
-                let Outcome::Entries(all) = answer.outcome else {
-                    return;
-                };
-                client.note_listing(node.0);
-                for (inode, next, kind, name) in all {
-                    let kind = file_type(u32::from(kind) << 12);
-                    if reply.add(INodeNo(inode), next, kind, OsStr::from_bytes(&name)) {
-                        break;
-                    }
-                }
-                reply.ok();
-            },
-        );
+        self.list(request, (node, handle), offset, reply);
     }
 
     fn flush(

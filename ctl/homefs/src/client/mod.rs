@@ -10,6 +10,7 @@ mod fill_in;
 mod fuse;
 mod intercept;
 mod leases;
+mod listings;
 mod locks;
 mod members;
 mod nodes;

@@ -110,6 +110,10 @@ impl Nodes {
         self.all.iter().map(|(id, node)| (*id, node))
     }
 
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.all.values_mut()
+    }
+
     pub(super) fn with_number(&self, number: NodeNumber) -> Option<NodeId> {
         self.by_number.get(&number).copied()
     }

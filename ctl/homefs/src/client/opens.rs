@@ -18,6 +18,7 @@ use crate::client::replies::attributes;
 use crate::client::state::Answered;
 use crate::client::state::Client;
 use crate::client::state::OpenFile;
+use crate::client::state::Pass;
 use crate::client::Caller;
 use crate::protocol::Attributes;
 use crate::protocol::Context;
@@ -114,6 +115,7 @@ impl Client {
                 .then_some(own),
             is_cached,
             was_locked: false,
+            pass: Pass::Unread,
             error: None,
             has_failed: false,
         };

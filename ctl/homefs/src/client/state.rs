@@ -23,6 +23,7 @@ use pmig_relay::files::ClientSetup;
 use pmig_relay::program::MIN_READ_AHEAD_KIB;
 use pmig_relay::spec::Origin;
 use pmig_relay::stream::Stream;
+use pmig_sys::file::DirectoryEntry;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::collections::HashSet;
@@ -115,9 +116,18 @@ pub(super) struct OpenFile {
     /// Whether it goes through the page cache.
     pub(super) is_cached: bool,
     pub(super) was_locked: bool,
+    pub(super) pass: Pass,
     /// The error of a delayed write that no `write` has returned yet, and whether there ever was one.
     pub(super) error: Option<i32>,
     pub(super) has_failed: bool,
+}
+
+/// Where an open directory gets its entries from.
+#[derive(Debug)]
+pub(super) enum Pass {
+    Unread,
+    Repeated(Arc<[DirectoryEntry]>),
+    Asked,
 }
 
 /// The open that the server has checked.

@@ -33,6 +33,57 @@ fn small_files_cost_one_open_each_and_no_data_the_second_time() {
     assert!(warm.0 < 2 * 50 + 15 && warm.1 < 50 * 512, "{warm:?}");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn an_unchanged_directory_costs_one_open_the_second_time() {
+    let rig = Served::new();
+    rig.run("mkdir $H/many; cd $H/many; seq 1000 | xargs touch");
+    let list = || {
+        assert_eq!(
+            fs::read_dir(rig.away.join("many")).expect("listed").count(),
+            1000
+        )
+    };
+    list();
+    let (requests, bytes) = rig.traffic(|| (0..50).for_each(|_| list()));
+    // Beside each open there is a close, for which nobody waits.
+    assert!(
+        requests < 2 * 50 + 15 && bytes < 50 * 1024,
+        "{requests} {bytes}"
+    );
+}
+
+/// A listing has all changes before its open or rewind, and each entry that stays meanwhile once.
+#[test]
+#[ignore = "needs root"]
+fn listings_follow_random_changes_of_both_hosts() {
+    let found = Served::new().python(
+        "
+import random
+random.seed(1); os.mkdir('d'); model = {str(n) for n in range(300)}
+for name in model: open(f'{H}/d/{name}', 'w').close()
+held = os.open('d', os.O_RDONLY); os.listdir(held)
+def change():
+    top, (old, new) = random.choice(['d', H + '/d']), (str(random.randrange(400)) for _ in 'ab')
+    if old not in model: open(f'{top}/{old}', 'w').close(); model.add(old)
+    elif new in model: os.unlink(f'{top}/{old}'); model.remove(old)
+    else: os.rename(f'{top}/{old}', f'{top}/{new}'); model.remove(old); model.add(new)
+    return {old, new}
+for step in range(600):
+    kind = random.choice('cllllrp')
+    if kind == 'c':
+        change()
+    elif kind == 'p':
+        with os.scandir('d') as entries:
+            names = [next(entries).name]; changed = change(); names += [entry.name for entry in entries]
+        assert sorted(name for name in names if name not in changed) == sorted(model - changed), step
+    else:
+        assert sorted(os.listdir(held if kind == 'r' else 'd')) == sorted(model), step
+print(step)",
+    );
+    assert_eq!(found, "599\n");
+}
+
 /// Returns once the client has carried out an order.
 fn tell(rig: &Served, what: &Order) {
     order(&rig.client, what);
