@@ -278,6 +278,20 @@ def published(_spare: int, stack: ExitStack) -> list[Check]:
     return cache("docker", "docker run --detach", "shop", "unless-stopped", describe, stack)
 
 
+def busy_containerd(_spare: int, _: ExitStack) -> list[Check]:
+    """Once, containerd cannot reach the shim that pmig has started, and starts its own."""
+    shim, armed = "containerd-shim-runc-v2", "/var/tmp/bypass"
+    bypass = f'case "$PWD $*" in /run/*/moby/*start) rm {armed} 2>/dev/null && rm "$(ls -t /run/containerd/s/* | head -1)"; esac'
+    write(SERVER, f"/usr/local/bin/{shim}", f'#!/bin/sh\n{bypass}\nexec /usr/bin/{shim} "$@"\n')
+    run(SERVER, f"chmod +x /usr/local/bin/{shim} && touch {armed}")
+
+    def was_repeated(host: int) -> None:
+        assert "containerd has bypassed the shim" in run(host, "journalctl --boot --unit 'pmig*' --output cat")
+        assert run(host, "pgrep -c containerd-shim") == run(host, "docker ps --quiet | wc -l")
+
+    return [was_repeated]
+
+
 def podman(_spare: int, stack: ExitStack) -> list[Check]:
     """Two containers. `cache` has not the first address, which a plain start would give it."""
     run(SERVER, f"{HERE}/make_root.sh /var/tmp/box bash sleep redis-server && tar -cC /var/tmp/box . | podman import - box")
@@ -554,7 +568,7 @@ if __name__ == "__main__":
             "shutdown": tells_of_shutdown,
             "changed_address": changed_address,
             "lxc": partial(keeps, [lxc], reboot),
-            "docker": partial(keeps_container, "docker", [compose, published], "unless-stopped"),
+            "docker": partial(keeps_container, "docker", [compose, published, busy_containerd], "unless-stopped"),
             "podman": partial(keeps_container, "podman", [podman], "always"),
             "waits": waits,
             "server": keeps_server_then_falls_back,

@@ -263,13 +263,6 @@ fn with_nonlocal_bind<T>(
     done
 }
 
-/// containerd replaces a shim that it cannot reach at once, as on a busy host. The real runc then fails on the [`BLOCKER`].
-fn is_blocked(error: &io::Error) -> bool {
-    error
-        .to_string()
-        .contains("must be mounted on ordinary directory")
-}
-
 pub(super) fn create(
     engine: impl Engine + Copy + 'static,
     one: &ContainerImage,
@@ -277,20 +270,15 @@ pub(super) fn create(
     networks: &[Provided],
     workspace: &Workspace,
 ) -> io::Result<Placeholder> {
-    const RETRIES: usize = 4;
-    for _ in 0..RETRIES {
-        match attempt(engine, one, parts, networks, workspace) {
-            // The wrapper has not run, so the replicas are still staged.
-            Err(error)
-                if is_blocked(&error) && parts.staged.iter().all(|(_, path)| path.exists()) =>
-            {
-                tracing::warn!(%error, "containerd has bypassed the shim; creating the container again");
-                rollback::undo(workspace, &|_| Box::new(engine));
-            }
-            result => return result,
+    let undo = || {
+        // The wrapper has not run, so the replicas are still staged.
+        let are_staged = parts.staged.iter().all(|(_, path)| path.exists());
+        if are_staged {
+            rollback::undo(workspace, &|_| Box::new(engine));
         }
-    }
-    attempt(engine, one, parts, networks, workspace)
+        Ok(are_staged)
+    };
+    shim::despite_bypass(|| attempt(engine, one, parts, networks, workspace), undo)
 }
 
 fn attempt(

@@ -60,8 +60,11 @@ pub(super) fn start_placeholder(
         fs::remove_dir(&blocker)?;
     }
     fs::write(blocker, "")?;
-    shim::start(&image.id, &workspace.path())?;
-    api::call(&format!("POST /containers/{}/start", image.id), None)?;
+    let attempt = || {
+        shim::start(&image.id, &workspace.path())?;
+        api::call(&format!("POST /containers/{}/start", image.id), None)
+    };
+    shim::despite_bypass(attempt, || shim::end(&image.id).map(|()| true))?;
     let new = api::container(&image.id)?;
     fs::write(started, text(&new, "/State/StartedAt"))?;
     if old["NetworkSettings"]["Ports"] != new["NetworkSettings"]["Ports"] {

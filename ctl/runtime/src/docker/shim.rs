@@ -7,23 +7,24 @@
 
 use crate::container::wrapper;
 use crate::docker::api;
-use nix::sys::signal::kill;
-use nix::sys::signal::Signal;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use nix::unistd::Pid;
 use pmig_host::process::cgroup_directory;
 use pmig_host::view;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const PROGRAM: &str = "containerd-shim-runc-v2";
 /// containerd's namespace for Docker.
 pub(super) const NAMESPACE: &str = "moby";
@@ -64,29 +65,29 @@ pub(super) fn has_default_namespace(shim: u32) -> io::Result<bool> {
     Ok(value(&arguments(shim)?, "-namespace") == Some(NAMESPACE))
 }
 
-fn find(id: &str) -> io::Result<Option<u32>> {
+/// Finds a process by its PID and its working directory. One that containerd has started for the same container has another.
+fn find(is_it: impl Fn(u32, &Path) -> bool) -> io::Result<Option<u32>> {
     for pid in tasks::processes()? {
         let pid = pid?;
-        if watched_id(pid).is_ok_and(|own| own.as_deref() == Some(id)) {
+        // Not by stat, which would wait for the hung mounts of other processes.
+        if fs::read_link(procfs::path::of(pid, "cwd")).is_ok_and(|cwd| is_it(pid, &cwd)) {
             return Ok(Some(pid));
         }
     }
     Ok(None)
 }
 
+fn watches(pid: u32, id: &str) -> bool {
+    watched_id(pid).is_ok_and(|own| own.as_deref() == Some(id))
+}
+
 /// Finds the shim that has just been started in `directory`. Go takes an `execve` for done once it has closed the
 /// `O_CLOEXEC` descriptors, and the command line is still empty then.
 fn find_started(id: &str, directory: &Path) -> io::Result<Option<u32>> {
-    for pid in tasks::processes()? {
-        let pid = pid?;
-        // Not by stat, which would wait for the hung mounts of other processes.
-        let is_there = fs::read_link(procfs::path::of(pid, "cwd"))
-            .is_ok_and(|cwd| cwd.file_name() == directory.file_name());
-        if is_there && arguments(pid)?.concat().is_empty() {
-            return Ok(Some(pid));
-        }
-    }
-    find(id)
+    let is_starting = |pid| arguments(pid).is_ok_and(|words| words.concat().is_empty());
+    find(|pid, cwd| {
+        cwd.file_name() == directory.file_name() && (is_starting(pid) || watches(pid, id))
+    })
 }
 
 /// Returns the address of dockerd's containerd, which names the socket of a shim, and its PID.
@@ -141,18 +142,44 @@ pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
     )
 }
 
-/// Ends the shim of a removed container, which containerd has never heard of if the container was not started.
+/// Ends the shim of a container that does not run, which containerd has never heard of if the container was not started.
 pub(super) fn end(id: &str) -> io::Result<()> {
-    if let Some(pid) =
-        find(id)?.filter(|pid| fs::read_link(procfs::path::of(pid, "cwd")).is_ok_and(is_pmigs))
+    let is_pmigs = |directory: &Path| view::on_host(&wrapper::socket(directory)).exists();
+    let found = find(|pid, cwd| watches(pid, id) && is_pmigs(cwd))?;
+    if let Some(shim) = found
+        .map(process::pidfd_open)
+        .transpose()
+        .unless_gone()?
+        .flatten()
     {
-        let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
+        process::pidfd_send_signal(shim.as_fd(), libc::SIGKILL).unless_gone()?;
+        // The next attempt must not find it.
+        process::pidfd_wait(shim.as_fd(), EXIT_TIMEOUT);
     }
     Ok(())
 }
 
-fn is_pmigs(directory: std::path::PathBuf) -> bool {
-    view::on_host(&wrapper::socket(&directory)).exists()
+/// Repeats an `attempt` to start a container if containerd has bypassed the shim, and `undo` returns true. It replaces one that it
+/// cannot reach at once, as on a busy host. The real runc then fails on the [`wrapper::BLOCKER`].
+pub(super) fn despite_bypass<T>(
+    attempt: impl Fn() -> io::Result<T>,
+    undo: impl Fn() -> io::Result<bool>,
+) -> io::Result<T> {
+    const RETRIES: usize = 4;
+    let is_blocked = |error: &io::Error| {
+        error
+            .to_string()
+            .contains("must be mounted on ordinary directory")
+    };
+    for _ in 0..RETRIES {
+        match attempt() {
+            Err(error) if is_blocked(&error) && undo()? => {
+                tracing::warn!(%error, "containerd has bypassed the shim; trying again")
+            }
+            result => return result,
+        }
+    }
+    attempt()
 }
 
 #[cfg(test)]
