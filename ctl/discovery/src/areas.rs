@@ -46,6 +46,10 @@ const OF_THE_PLUMBING: [&str; 24] = [
     "grub", "initramfs-tools", "lastlog", "logrotate", "mlocate", "ntpsec", "os-prober", "plocate", "polkit-1", "rsyslog",
     "smartmontools", "unattended-upgrades", "upower",
 ];
+/// With their versions left out.
+const INTERPRETERS: [&str; 9] = [
+    "bash", "dash", "java", "lua", "node", "perl", "php", "python", "ruby",
+];
 /// Packages list it, but the administrator fills it.
 pub(crate) const WEB_ROOT: &str = "/var/www";
 /// Only what a service's own account has written there counts.
@@ -114,7 +118,11 @@ impl Reader {
             };
             let owners = evidence.lists.owners(program);
             let is_helper = |owner: &&str| {
-                process.program != main.program && stem(owner) == stem(evidence.service.prefix())
+                let name = name_of(program)
+                    .trim_end_matches(|last: char| last == '.' || last.is_ascii_digit());
+                process.program != main.program
+                    && !INTERPRETERS.contains(&name)
+                    && stem(owner) == stem(evidence.service.prefix())
             };
             owners
                 .iter()

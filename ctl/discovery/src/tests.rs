@@ -998,7 +998,7 @@ fn the_own_code_of_root_may_compute_the_path_of_any_data() {
 fn an_application_server_of_a_package_moves_beside_other_daemons() {
     let mut host = Fixture::new();
     host.install("apache2-bin", "", "/usr/sbin/apache2");
-    host.install("apache2-utils", "", "/usr/bin/rotatelogs");
+    host.install("apache2-utils", "", "/usr/bin/rotatelogs /usr/bin/php8.4");
     host.install("restic", "", "/usr/bin/restic");
     host.create(
         DB,
@@ -1015,8 +1015,8 @@ fn an_application_server_of_a_package_moves_beside_other_daemons() {
     start(&mut host, 8, WWW, "/usr/sbin/apache2");
     start(&mut host, 9, 0, "/usr/bin/rotatelogs");
     assert_eq!(compared(&host.discover("apache2.service")), [""; 0]);
-    // A worker or another package's tool that runs as root may open anything.
-    for program in ["/usr/sbin/apache2", "/usr/bin/restic"] {
+    // A worker, an interpreter or another package's tool that runs as root may open anything.
+    for program in ["/usr/sbin/apache2", "/usr/bin/php8.4", "/usr/bin/restic"] {
         start(&mut host, 10, 0, program);
         assert_eq!(
             compared(&host.discover("apache2.service")),

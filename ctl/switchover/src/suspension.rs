@@ -46,6 +46,11 @@ impl Workloads {
         })
     }
 
+    /// Returns whether [`Self::resume`] has a fence to lift.
+    pub fn is_suspended(&self, unit: &str) -> io::Result<bool> {
+        Ok(self.residence(unit)?.suspension.is_some())
+    }
+
     /// Lifts the fence of [`Self::suspend`], if `unit` has one. The caller reloads systemd.
     pub fn resume(&self, unit: &str) -> io::Result<()> {
         match self.residence(unit)?.suspension {

@@ -2,6 +2,7 @@
 //! Decides how long the kernel may cache entries and attributes, ends that when the server tells of a change, and
 //! prefetches them.
 
+use crate::client::cached::stamp;
 use crate::client::cached::Listing;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
@@ -57,8 +58,10 @@ impl Client {
         let end = end.or(node.pin.map(|_| answer.asked_at + CACHE_TIME));
         // A later write would have changed them.
         let until = end.filter(|_| status.is_watched && node.cached.writes == 0);
-        // The server ends an idle watch without a word.
-        if node.cached.attributes_time().is_zero() {
+        // A watch ends without a word if it is idle, or if the server is suspended.
+        let is_same =
+            node.number == status.number && stamp(&node.attributes) == stamp(&status.attributes);
+        if !is_same || node.cached.attributes_time().is_zero() {
             node.cached.listing = Listing::Unknown;
         }
         (node.attributes, node.cached.asked_at) = (status.attributes, Some(answer.asked_at));

@@ -53,6 +53,23 @@ fn an_unchanged_directory_costs_one_open_the_second_time() {
     );
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_listing_has_what_has_changed_during_a_reboot_of_the_home_node() {
+    let mut view = Served::view();
+    let program = "import os, time
+os.mkdir('d'); os.listdir('d'); open('ready', 'w').close()
+while not os.path.exists('stop'): time.sleep(0.01)
+print(*os.listdir('d'))";
+    let child = view.spawn(&format!("exec python3 -I - <<'END'\n{program}\nEND"));
+    let work = view.home.join("work");
+    until(|| work.join("ready").exists());
+    view.0
+        .reboot(|| fs::write(work.join("d/new"), "").expect("a file"));
+    fs::write(work.join("stop"), "").expect("a file");
+    assert_eq!(child.wait_with_output().expect("a status").stdout, b"new\n");
+}
+
 /// A listing has all changes before its open or rewind, and each entry that stays meanwhile once.
 #[test]
 #[ignore = "needs root"]

@@ -64,7 +64,7 @@ pub(super) fn start_placeholder(
         shim::start(&image.id, &workspace.path())?;
         api::call(&format!("POST /containers/{}/start", image.id), None)
     };
-    shim::despite_bypass(attempt, || shim::end(&image.id).map(|()| true))?;
+    shim::despite_bypass(attempt, || shim::make_way(&image.id))?;
     let new = api::container(&image.id)?;
     fs::write(started, text(&new, "/State/StartedAt"))?;
     if old["NetworkSettings"]["Ports"] != new["NetworkSettings"]["Ports"] {

@@ -7,11 +7,15 @@
 
 use crate::container::wrapper;
 use crate::docker::api;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
+use nix::unistd::Pid;
 use pmig_host::process::cgroup_directory;
 use pmig_host::view;
 use pmig_sys::command;
+use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -24,7 +28,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRAM: &str = "containerd-shim-runc-v2";
 /// containerd's namespace for Docker.
 pub(super) const NAMESPACE: &str = "moby";
@@ -145,18 +149,23 @@ pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
 /// Ends the shim of a container that does not run, which containerd has never heard of if the container was not started.
 pub(super) fn end(id: &str) -> io::Result<()> {
     let is_pmigs = |directory: &Path| view::on_host(&wrapper::socket(directory)).exists();
-    let found = find(|pid, cwd| watches(pid, id) && is_pmigs(cwd))?;
-    if let Some(shim) = found
-        .map(process::pidfd_open)
-        .transpose()
-        .unless_gone()?
-        .flatten()
-    {
-        process::pidfd_send_signal(shim.as_fd(), libc::SIGKILL).unless_gone()?;
-        // The next attempt must not find it.
-        process::pidfd_wait(shim.as_fd(), EXIT_TIMEOUT);
+    if let Some(pid) = find(|pid, cwd| watches(pid, id) && is_pmigs(cwd))? {
+        let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
     }
     Ok(())
+}
+
+/// Ends pmig's shim of a container whose start has failed. Returns whether containerd's has exited too, which has the same socket.
+pub(super) fn make_way(id: &str) -> io::Result<bool> {
+    end(id)?;
+    let deadline = Deadline::after(EXIT_TIMEOUT);
+    while let Some(pid) = find(|pid, _| watches(pid, id))? {
+        let shim = process::pidfd_open(pid).unless_gone()?;
+        if shim.is_some_and(|shim| !process::pidfd_wait(shim.as_fd(), deadline.left())) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Repeats an `attempt` to start a container if containerd has bypassed the shim, and `undo` returns true. It replaces one that it

@@ -331,7 +331,7 @@ mod tests {
         Ok(())
     }
 
-    /// A crash of the host may leave a file that was not synced empty, or lose it.
+    /// A crash of the host may leave a file that was not synced empty or torn.
     #[test]
     fn the_next_agent_has_the_frozen_record_or_else_the_intent() -> io::Result<()> {
         let state = tempfile::tempdir()?;
@@ -366,8 +366,10 @@ mod tests {
             };
             depart(&table, record(2), plan, Some(intent))?;
             assert_eq!(found(), Some((2, ports(frozen))));
-            std::fs::write(directory.join(format!("{id}.frozen")), "")?;
-            assert_eq!(found(), Some((after_crash, ports(frozen))));
+            for left in ["", "{"] {
+                std::fs::write(directory.join(format!("{id}.frozen")), left)?;
+                assert_eq!(found(), Some((after_crash, ports(frozen))));
+            }
             after_thaw(&table, (id, Role::Source));
             assert_eq!(directory.read_dir()?.count(), 0);
         }

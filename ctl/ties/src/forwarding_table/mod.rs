@@ -208,8 +208,11 @@ impl Forwardings {
             is_due: Default::default(),
         };
         for record in OutletRecord::load_all(&all.directory, OUTLET) {
-            match record.and_then(|record| all.latest(record)) {
-                Ok(record) => all.add_outlet(record.into()),
+            match record {
+                Ok(record) => {
+                    let frozen = all.frozen(&record).inspect_err(&report).unwrap_or_default();
+                    all.add_outlet(frozen.unwrap_or(record).into());
+                }
                 Err(error) => report(&error),
             }
         }
@@ -222,16 +225,16 @@ impl Forwardings {
         all
     }
 
-    /// Returns the [`FROZEN`] record in place of an intent, unless a crash of this host has left it empty or lost it.
-    fn latest(&self, record: OutletRecord) -> io::Result<OutletRecord> {
+    /// Returns the [`FROZEN`] record of an intent, unless a crash of this host has left it empty or lost it.
+    fn frozen(&self, record: &OutletRecord) -> io::Result<Option<OutletRecord>> {
         let path = self.path(record.id, FROZEN);
         let size = path
             .metadata()
             .unless_gone()?
             .map_or(0, |inode| inode.len());
         match record.plan.is_some() && size != 0 {
-            true => Ok(OutletRecord::load(&path)?.unwrap_or(record)),
-            false => Ok(record),
+            true => OutletRecord::load(&path),
+            false => Ok(None),
         }
     }
 

@@ -8,6 +8,7 @@ use crate::host::destination::VesselSession;
 use crate::host::parked::unrecorded;
 use crate::host::parked::HostParked;
 use crate::machine::Destination;
+use crate::machine::Machine;
 use pmig_files::undo_log::UndoLog;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -16,6 +17,7 @@ use pmig_resources::engine::proxy::StartedProxy;
 use pmig_resources::undo;
 use pmig_runtime::runtime::Entries;
 use pmig_state::capture::leftovers::Leftovers;
+use pmig_switchover::Workloads;
 use pmig_ties::transition::Transition;
 use std::io;
 
@@ -94,6 +96,15 @@ impl HostDestination {
             .try_for_each(|guard| guard.commit(&job, &mut supervisor));
         undo_log.set_runtime_entries(supervisor);
         entered.map_err(failure(FailureCode::SystemError))?;
+        if let Some(((unit, _), state)) = undo_log
+            .service
+            .as_ref()
+            .zip(self.machine.state_directory())
+        {
+            let found = Workloads::new(state).is_suspended(unit);
+            undo_log.is_suspended =
+                found.map_err(pmig_proto::system_error("the record of the service"))?;
+        }
         undo_log.scope = self.group.as_ref().and_then(|group| {
             let limits = self.tree.groups.first()?.settings.clone();
             Some((group.scope()?, limits))

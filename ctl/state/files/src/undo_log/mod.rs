@@ -97,6 +97,9 @@ pub struct UndoLog {
     /// The service that awaits the processes here, and the host PID of its main process.
     #[serde(default)]
     pub service: Option<(String, u32)>,
+    /// Whether a checkpoint has left that service fenced, which its arrival ends, also after a reboot.
+    #[serde(skip)]
+    pub is_suspended: bool,
     /// The service that leaves this host, and the host PID of its main process.
     #[serde(default)]
     pub departs: Option<(String, u32)>,
@@ -202,7 +205,7 @@ impl UndoLog {
         let has_changes = !self.removed.is_empty() || !self.directory_changes.is_empty();
         // The caller need not be in their view.
         let lasts = |path: &Vec<u8>| self.has_other_root || !is_in_memory(path_of(path));
-        has_left || has_container || has_changes || created.any(lasts)
+        has_left || has_container || self.is_suspended || has_changes || created.any(lasts)
     }
 
     /// Returns who changes its files, if it has any.

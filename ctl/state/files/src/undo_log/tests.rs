@@ -77,13 +77,16 @@ fn the_removal_of_a_services_log_is_synced() -> io::Result<()> {
 }
 
 #[test]
-fn only_a_log_with_files_on_a_disk_outlives_its_host() {
+fn only_a_log_with_a_fence_or_files_on_a_disk_outlives_its_host() {
     let mut undo_log = UndoLog {
         service: Some(("pmig-arrived.service".into(), 0)),
         directories: vec![b"/dev/shm/pmig-missing/inner".to_vec()],
         ..UndoLog::default()
     };
     assert!(!undo_log.outlives_host());
+    undo_log.is_suspended = true;
+    assert!(undo_log.outlives_host());
+    undo_log.is_suspended = false;
     undo_log.directories.push(b"/etc/pmig-missing".to_vec());
     assert!(undo_log.outlives_host());
 }
