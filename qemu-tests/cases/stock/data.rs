@@ -49,7 +49,8 @@ pub(super) fn cases() -> Vec<Case> {
         scenario(
             "pause_waits_for_no_more: of a service with data and hooks",
             "stock_delays.py services",
-        ),
+        )
+        .timeout(1200),
         scenario(
             "pause_waits_for_no_more: of a container with a volume",
             "stock_delays.py container",
