@@ -23,10 +23,11 @@ from stock_data import move
 TRACING = "/sys/kernel/tracing"
 INSTANCE = f"{TRACING}/instances/pause"
 # The guests' offset of TAI is zero. The agent's threads are followed with all that they start.
+# libc sleeps by `clock_nanosleep`. The Go runtime of a shim uses `nanosleep`, for which nobody waits.
 BEGIN = (
     f"echo 'p:pmig/flush ext4_sync_file file=$arg1:%pD' >>{TRACING}/kprobe_events && mkdir {INSTANCE} && cd {INSTANCE}"
     " && echo tai >trace_clock && echo 1 >options/event-fork"
-    " && echo pmig:flush ext4:ext4_sync_fs sched:sched_process_exec syscalls:sys_enter_{,clock_}nanosleep >set_event"
+    " && echo pmig:flush ext4:ext4_sync_fs sched:sched_process_exec syscalls:sys_enter_clock_nanosleep >set_event"
     " && ls /proc/$(systemctl show --value --property MainPID pmig-agent)/task | tee set_event_pid"
 )
 END = f"cat {INSTANCE}/trace && rmdir {INSTANCE} && echo -:pmig/flush >>{TRACING}/kprobe_events"
