@@ -5,6 +5,7 @@
 //! The guest is both hosts. The second agent has a PID namespace, so that processes keep their PIDs, and everything is in memory: a disk
 //! would take another time on each run. The victim measures by itself for how long it has not run.
 
+use std::collections::HashMap;
 use std::ops::Range;
 
 use anyhow::ensure;
@@ -51,7 +52,7 @@ pub struct Delays {
 impl Delays {
     /// Selects the events of `trace` within `window` in seconds, but for those of the victim `pid` and its children.
     fn parse(trace: &str, pid: &str, window: Range<f64>) -> Self {
-        let mut all = Self::default();
+        let (mut all, mut sleeping) = (Self::default(), HashMap::new());
         // `request-1000075 [000] ..... 1799500000.000001: sys_fsync(fd: 0xd)`
         for line in trace.lines().map(str::trim) {
             let Some((head, event)) = line.split_once(": ") else {
@@ -61,9 +62,14 @@ impl Delays {
             // A line has the latest name of its task, which for a visitor is that of its deputy.
             let is_victim = head.starts_with("bench_victim") || head.contains(&format!("-{pid} "));
             if time.is_some_and(|time| window.contains(&time)) && !is_victim {
-                match event.split(['(', ':']).next() {
+                let task = head.split('[').next();
+                match event.split(['(', ':', ' ']).next() {
                     Some("sched_process_exec") => all.executions.push(line.into()),
-                    Some("sys_nanosleep" | "sys_clock_nanosleep") => all.sleeps.push(line.into()),
+                    // The pause can have waited only for a sleep that has also ended in it.
+                    Some("sys_clock_nanosleep") if event.contains(" -> ") => {
+                        all.sleeps.extend(sleeping.remove(&task))
+                    }
+                    Some("sys_clock_nanosleep") => drop(sleeping.insert(task, line.to_owned())),
                     _ => all.flushes.push(line.into()),
                 }
             }
@@ -161,7 +167,7 @@ impl<'cluster> Counted<'cluster> {
     /// Like [`Self::migrate_with`], but returns what a disk or a timer would add to the pause.
     pub fn delays(&self, victim: &str, options: &str) -> Result<Delays> {
         const INSTANCE: &str = "/sys/kernel/tracing/instances/pause";
-        const EVENTS: &str = "sched/sched_process_exec syscalls/sys_enter_{fsync,fdatasync,sync,syncfs,nanosleep,clock_nanosleep}";
+        const EVENTS: &str = "sched/sched_process_exec syscalls/sys_enter_{fsync,fdatasync,sync,syncfs} syscalls/sys_{enter,exit}_clock_nanosleep";
         // The guest's offset of TAI is zero, so that is the clock of the agent's log.
         self.guest.run_ok(&format!(
             "mkdir {INSTANCE} && cd {INSTANCE} && echo tai >trace_clock && for event in {EVENTS}; do echo 1 >events/$event/enable; done"
