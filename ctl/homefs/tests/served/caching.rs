@@ -58,7 +58,7 @@ fn an_unchanged_directory_costs_one_open_the_second_time() {
 fn a_listing_has_what_has_changed_during_a_reboot_of_the_home_node() {
     let mut view = Served::view();
     let program = "import os, time
-os.mkdir('d'); os.listdir('d'); open('ready', 'w').close()
+os.makedirs('/work/d'); os.chdir('/work'); os.listdir('d'); open('ready', 'w').close()
 while not os.path.exists('stop'): time.sleep(0.01)
 print(*os.listdir('d'))";
     let child = view.spawn(&format!("exec python3 -I - <<'END'\n{program}\nEND"));
