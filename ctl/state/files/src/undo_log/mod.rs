@@ -98,7 +98,7 @@ pub struct UndoLog {
     #[serde(default)]
     pub service: Option<(String, u32)>,
     /// Whether a checkpoint has left that service fenced, which its arrival ends, also after a reboot.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_suspended: bool,
     /// The service that leaves this host, and the host PID of its main process.
     #[serde(default)]

@@ -77,7 +77,7 @@ fn the_removal_of_a_services_log_is_synced() -> io::Result<()> {
 }
 
 #[test]
-fn only_a_log_with_a_fence_or_files_on_a_disk_outlives_its_host() {
+fn only_a_log_with_a_fence_or_files_on_a_disk_outlives_its_host() -> io::Result<()> {
     let mut undo_log = UndoLog {
         service: Some(("pmig-arrived.service".into(), 0)),
         directories: vec![b"/dev/shm/pmig-missing/inner".to_vec()],
@@ -86,9 +86,13 @@ fn only_a_log_with_a_fence_or_files_on_a_disk_outlives_its_host() {
     assert!(!undo_log.outlives_host());
     undo_log.is_suspended = true;
     assert!(undo_log.outlives_host());
+    // The next agent may write it again.
+    let adopted = UndoLog::from_json(undo_log.to_json()?.as_bytes());
+    assert!(adopted.is_ok_and(|adopted| adopted.outlives_host()));
     undo_log.is_suspended = false;
     undo_log.directories.push(b"/etc/pmig-missing".to_vec());
     assert!(undo_log.outlives_host());
+    Ok(())
 }
 
 struct Fixture {
