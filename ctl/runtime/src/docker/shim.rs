@@ -180,15 +180,20 @@ pub(super) fn despite_bypass<T>(
             .to_string()
             .contains("must be mounted on ordinary directory")
     };
-    for _ in 0..RETRIES {
+    let mut retries = 0..RETRIES;
+    loop {
         match attempt() {
-            Err(error) if is_blocked(&error) && undo()? => {
-                tracing::warn!(%error, "containerd has bypassed the shim; trying again")
+            Err(error) if is_blocked(&error) => {
+                tracing::warn!(%error, "containerd has bypassed the shim");
+                if retries.next().is_none() || !undo()? {
+                    return Err(io::Error::other(
+                        "containerd does not take pmig's shim, as happens on an overloaded host: try again when this host is less busy",
+                    ));
+                }
             }
             result => return result,
         }
     }
-    attempt()
 }
 
 #[cfg(test)]
@@ -196,6 +201,25 @@ mod tests {
     use super::*;
     use std::os::unix::process::CommandExt;
     use std::process::Stdio;
+
+    #[test]
+    fn only_a_bypass_is_tried_again_and_the_last_one_has_a_remedy() {
+        let blocked = "proc must be mounted on ordinary directory";
+        for (error, can_undo, attempts, said) in [
+            (blocked, true, 5, "less busy"),
+            (blocked, false, 1, "less busy"),
+            ("no such image", true, 1, "no such image"),
+        ] {
+            let count = std::cell::Cell::new(0);
+            let attempt = || {
+                count.update(|count| count + 1);
+                Err::<(), _>(io::Error::other(error))
+            };
+            let result = despite_bypass(attempt, || Ok(can_undo));
+            assert!(result.is_err_and(|error| error.to_string().ends_with(said)));
+            assert_eq!(count.get(), attempts);
+        }
+    }
 
     #[test]
     fn a_shim_is_found_before_it_has_a_command_line() -> io::Result<()> {
