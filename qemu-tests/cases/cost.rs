@@ -58,6 +58,13 @@ pub(crate) fn cases() -> Vec<Case> {
     )
     .counting()
     .kernels(&[NEWEST_KERNEL])
+    .timeout(360),
+    Case::new(
+        "pause_waits_for_no_more: round trips between the freeze and the thaw",
+        round_trips,
+    )
+    .counting()
+    .kernels(&[NEWEST_KERNEL])
     .timeout(360)]
 }
 
@@ -79,6 +86,25 @@ fn delays(cluster: &Cluster) -> Result<()> {
             "{victim} {options}: {expected:?} are expected in {all:#?}"
         );
     }
+    Ok(())
+}
+
+/// A victim, its options, and how many messages cross the network in turn during its pause. Three are the image, `ready` and the
+/// commit. The others are for its log, which is copied or else opened on the home node.
+const CROSSINGS: [(&str, &str, usize); 3] = [
+    ("size=4", "--home=never", 5),
+    ("size=4", "--home=always", 19),
+    ("size=1 each=1 processes=16", "--home=never", 5),
+];
+
+fn round_trips(cluster: &Cluster) -> Result<()> {
+    let counted = Counted::start(cluster)?;
+    let count = |&(victim, options, _): &(&str, &str, usize)| counted.crossings(victim, options);
+    let counts = CROSSINGS.iter().map(count).collect::<Result<Vec<_>>>()?;
+    ensure!(
+        counts == CROSSINGS.map(|(.., expected)| expected),
+        "{counts:?} crossings for {CROSSINGS:?}"
+    );
     Ok(())
 }
 

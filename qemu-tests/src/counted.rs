@@ -184,6 +184,17 @@ impl<'cluster> Counted<'cluster> {
         Ok(Delays::parse(&trace, pid.trim(), begin..begin + downtime))
     }
 
+    /// Returns how many times the pause waits for a message to cross the network, which is twice its round trips.
+    pub fn crossings(&self, victim: &str, options: &str) -> Result<usize> {
+        const DELAY: f64 = 0.5;
+        let near = self.migrate_with(victim, options)?;
+        let delay = format!("tc qdisc add dev lo root netem delay {DELAY}s limit 100000");
+        self.guest.run_ok(&delay)?;
+        let far = self.migrate_with(victim, options)?;
+        self.guest.run_ok("tc qdisc del dev lo root")?;
+        Ok(((far.downtime - near.downtime) / DELAY).round() as usize)
+    }
+
     /// How many system calls pmig makes for a migration: the tool, both agents and their vessels, from the first look at the victim to the end.
     pub fn calls(&self, victim: &str, strategy: &str) -> Result<u64> {
         const EVENT: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_enter";
