@@ -90,10 +90,10 @@ fn delays(cluster: &Cluster) -> Result<()> {
 }
 
 /// A victim, its options, and how many messages cross the network in turn during its pause. Three are the image, `ready` and the
-/// commit. The others are for its log, which is copied or else opened on the home node.
+/// commit. A job has two more for `Wanted`, and a visitor's others are requests to its home node.
 const CROSSINGS: [(&str, &str, usize); 3] = [
     ("size=4", "--home=never", 5),
-    ("size=4", "--home=always", 19),
+    ("size=4", "--home=always", 15),
     ("size=1 each=1 processes=16", "--home=never", 5),
 ];
 

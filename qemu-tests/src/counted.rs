@@ -90,8 +90,9 @@ impl<'cluster> Counted<'cluster> {
     /// Starts both agents in the guest of such a cluster ([`Builder::counting`](crate::Builder::counting)).
     pub fn start(cluster: &'cluster Cluster) -> Result<Self> {
         let guest = cluster.guest(0);
+        // The sockets of an earlier case would count as those of running agents.
         guest.run_ok(&format!(
-            "insmod {MODULE} && mkdir -p /run/source /run/destination
+            "insmod {MODULE} && rm -rf /run/source /run/destination && mkdir /run/source /run/destination
             mountpoint -q /sys/kernel/tracing || mount -t tracefs tracefs /sys/kernel/tracing"
         ))?;
         let agent = |port: u16, directory: &str| {
@@ -186,13 +187,19 @@ impl<'cluster> Counted<'cluster> {
 
     /// Returns how many times the pause waits for a message to cross the network, which is twice its round trips.
     pub fn crossings(&self, victim: &str, options: &str) -> Result<usize> {
-        const DELAY: f64 = 0.5;
-        let near = self.migrate_with(victim, options)?;
-        let delay = format!("tc qdisc add dev lo root netem delay {DELAY}s limit 100000");
+        // Far above the noise, and yet no cached attribute of a visitor expires in the pause.
+        const DELAY_US: f64 = 100_000.0;
+        // The victim's own gap also has its first request to the home node.
+        let downtime = || {
+            let report = self.migrate_with(victim, options)?.report;
+            report["downtime_us"].as_f64().context("no downtime")
+        };
+        let near = downtime()?;
+        let delay = format!("tc qdisc add dev lo root netem delay {DELAY_US}us limit 100000");
         self.guest.run_ok(&delay)?;
-        let far = self.migrate_with(victim, options)?;
+        let far = downtime()?;
         self.guest.run_ok("tc qdisc del dev lo root")?;
-        Ok(((far.downtime - near.downtime) / DELAY).round() as usize)
+        Ok(((far - near) / DELAY_US).round() as usize)
     }
 
     /// How many system calls pmig makes for a migration: the tool, both agents and their vessels, from the first look at the victim to the end.
