@@ -73,7 +73,7 @@ def hooked(name: str) -> Iterator[None]:
 
 
 def services() -> None:
-    """The flushes are of each fence, and of `committed` and each `running` in the journals. A group's `committed` takes two."""
+    """The flushes are of each fence, beside the rebuild, and of `committed` and each `running` in the journals. A group's `committed` takes two."""
     run(0, "systemctl start redis-server && redis-cli set a b")
     expect(3, lambda: move("redis-server", 0))
     move("redis-server", 1)

@@ -120,6 +120,8 @@ pub(crate) struct Captured {
     pub(crate) memory_bytes: u64,
     /// Bytes of memory left for post-copy.
     pub(crate) later_bytes: u64,
+    /// Whether they have files of which the destination may want a copy.
+    pub(crate) offers_files: bool,
     /// The risks that the records do not show.
     pub(crate) risks: Vec<ObstacleReport>,
 }

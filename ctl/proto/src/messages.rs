@@ -250,6 +250,8 @@ pub struct Capture {
     pub length: u64,
     /// Bytes of memory that may have to be sent.
     pub memory_bytes: u64,
+    /// Whether the source waits for [`Wanted`] before it sends pages.
+    pub offers_files: bool,
 }
 body!(Capture, Capture);
 

@@ -256,6 +256,7 @@ pub(super) fn prepare(
             records,
             memory_bytes: memory_bytes.saturating_sub(later_bytes),
             later_bytes,
+            offers_files: false,
             risks: Vec::new(),
         },
         allowance,

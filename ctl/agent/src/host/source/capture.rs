@@ -142,6 +142,7 @@ impl HostSource {
             false => HostVeth::of(&tree),
         };
         let records = tree.to_records();
+        let offers_files = self.files.copies.is_some() && !tree.offered().is_empty();
         if self.files.copies.is_some() {
             self.tree = tree;
         }
@@ -149,6 +150,7 @@ impl HostSource {
             records,
             memory_bytes,
             later_bytes,
+            offers_files,
             risks: self.find_late_writes(&self.frozen.pids)?,
         })
     }

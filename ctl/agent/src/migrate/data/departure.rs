@@ -178,12 +178,16 @@ impl DataDeparture {
             .try_for_each(|rounds| rounds.wait(|| {}).map(drop))
     }
 
-    /// Fails unless the destination has all changes, and keeps this host from starting the workload. It precedes the commit point.
+    /// Keeps this host from starting the frozen workload. It precedes the commit point.
     pub(crate) fn fence(&mut self) -> Result<(), Failure> {
         self.guard
             .iter_mut()
             .try_for_each(DepartureGuard::fence)
-            .map_err(system_error("the fence"))?;
+            .map_err(system_error("the fence"))
+    }
+
+    /// Fails unless the destination has all changes.
+    pub(crate) fn verify(&mut self) -> Result<(), Failure> {
         if let Some(rounds) = &self.rounds {
             rounds.order(Order::Verify);
             self.last = rounds.wait(|| {})?;

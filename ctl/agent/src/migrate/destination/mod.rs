@@ -172,7 +172,7 @@ impl DestinationRun<'_> {
             let vessel = held.insert(vessel).as_mut();
             let pages = run.precopy(vessel, pages, request.streams, answer)?;
             let captured = run.freeze()?;
-            run.capture(vessel, &captured, admitted, request.copies)?;
+            run.capture(vessel, &captured, admitted)?;
             let postcopy = run.transfer(vessel, pages)?;
             run.rebuild(&mut held, postcopy)
         })

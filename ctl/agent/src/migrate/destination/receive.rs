@@ -233,6 +233,7 @@ impl DestinationRun<'_> {
             Ok(Captured {
                 records,
                 memory_bytes: capture.memory_bytes,
+                offers_files: capture.offers_files,
                 ..Captured::default()
             })
         })
@@ -243,7 +244,6 @@ impl DestinationRun<'_> {
         vessel: &mut dyn Destination,
         captured: &Captured,
         admitted: &Admitted,
-        copies: bool,
     ) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Capture, |_| {
@@ -263,8 +263,12 @@ impl DestinationRun<'_> {
                 }
                 false => vessel.build(captured, None)?,
             }
-            if copies {
-                peer::send_announced::<Wanted>(link, &vessel.wanted()?)?;
+            let wanted = vessel.wanted()?;
+            if captured.offers_files {
+                peer::send_announced::<Wanted>(link, &wanted)?;
+            } else if !wanted.is_empty() {
+                let text = "the source does not send the files that it has offered";
+                return Err(Failure::new(FailureCode::ProtocolError, text));
             }
             agent
                 .registry

@@ -90,7 +90,7 @@ impl SourceRun<'_> {
         let mut parked: Option<Box<dyn Parked>> = None;
         let mut decided = false;
         let committed = self.phases.run(Phase::Commit, |_| {
-            self.data.fence()?;
+            self.data.verify()?;
             cancel.seal()?;
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));

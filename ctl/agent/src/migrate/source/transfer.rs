@@ -93,6 +93,7 @@ impl SourceRun<'_> {
             link.send(&Capture {
                 length,
                 memory_bytes: captured.memory_bytes,
+                offers_files: captured.offers_files,
             })?;
             link.send_records(&records)?;
             if !shares_data {
@@ -102,10 +103,9 @@ impl SourceRun<'_> {
             if admitted.has_private_copies {
                 copied = private_copies::serve(agent, link, &captured.records, &renumbering.map)?;
             }
-            let wanted = admitted
-                .survey
-                .copies
-                .map(|_| peer::receive_announced::<Wanted>(agent, link))
+            let wanted = captured
+                .offers_files
+                .then(|| peer::receive_announced::<Wanted>(agent, link))
                 .transpose()?;
             let total = captured.memory_bytes;
             let mut progress = |sent: PageTotals| {
@@ -129,6 +129,10 @@ impl SourceRun<'_> {
             survey.memory_bytes,
             &survey.records,
         );
-        self.phases.run(Phase::Rebuild, |_| link.receive(limit))
+        self.phases.run(Phase::Rebuild, |_| {
+            // Its flush overlaps the destination's work.
+            self.data.fence()?;
+            link.receive(limit)
+        })
     }
 }
