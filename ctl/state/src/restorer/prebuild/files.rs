@@ -6,6 +6,7 @@ use pmig_host::error::VesselError;
 use pmig_image::data::is_replicated;
 use pmig_image::file::OpenFile;
 use pmig_image::parallel;
+use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_resources::engine::fdstore::FileRestorer;
 use pmig_resources::engine::needs::Needs;
@@ -21,6 +22,8 @@ use pmig_vessels::vessel::Vessel;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
@@ -33,6 +36,9 @@ const NOT_AHEAD: u32 =
 
 /// The list for so many files leaves the other workers their areas of the stub.
 const SHARED_BATCH: usize = 32;
+
+/// The bytes that are prefetched for a tree. More could take a slow link so long that the restore helper times out.
+const PREFETCHED_BYTES: u64 = 8 << 20;
 
 /// Where the first process that has an open file has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -157,6 +163,36 @@ fn close(helper: &Vessel, fds: impl IntoIterator<Item = u32>) -> Result<(), Vess
     helper.run_long(list)
 }
 
+/// Starts to read what the restore and the first instructions would wait for: the executables, and the private mappings that
+/// have been writable. Each dirty page of those is first read from its file, from a disk or the home node, with all around it.
+/// The smallest come first, since a large one is data of which few pages may be needed.
+fn prefetch(restorer: &FileRestorer<'_>, fds: &HashMap<u32, u32>) -> Result<(), VesselError> {
+    let mut parts = BTreeSet::new();
+    for image in &restorer.tree.processes {
+        let object = |id| restorer.tree.file(id).map(OpenFile::object);
+        let executable = object(image.process.executable.get());
+        for mapping in &image.vmas {
+            let (id, range) = (mapping.file.get(), Image::range(mapping));
+            let size = range.end - range.start;
+            if let Some(fd) = fds.get(&id)
+                && (mapping.flags.get() & vma::ACCOUNT != 0 || object(id) == executable)
+            {
+                parts.insert((size, *fd, mapping.offset.get()));
+            }
+        }
+    }
+    let (mut list, mut total) = (List::new(), 0);
+    for (size, fd, offset) in parts {
+        total += size;
+        if total > PREFETCHED_BYTES {
+            break;
+        }
+        let arguments = args![fd, offset, size, libc::POSIX_FADV_WILLNEED];
+        list.attempt("prefetch a file", libc::SYS_fadvise64, arguments);
+    }
+    restorer.restore_helper.run_long(list)
+}
+
 impl PreopenedFiles {
     /// Has the restore helper open those files of `survey` that this host has unchanged. Its `threads` take a share each.
     pub(crate) fn open(
@@ -205,7 +241,9 @@ impl PreopenedFiles {
             // Threads with fd tables of their own may use one number for several files.
             spare.extend(files.insert(first, file).map(|other| other.fd));
         }
-        close(helper, spare).map(|()| Self(files))
+        close(helper, spare)?;
+        let files = Self(files);
+        prefetch(&restorer, &files.fds()).map(|()| files)
     }
 
     /// Returns the restore helper's fds by the file IDs of the survey.
