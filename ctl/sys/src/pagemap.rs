@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Scans the page tables of a process with `PAGEMAP_SCAN` (Linux 6.7 and later).
+//! Inspects the address space of a process with the ioctls of procfs: `PAGEMAP_SCAN` and `PROCMAP_QUERY`.
 
 use crate::check_errno;
+use crate::procfs;
 use linux_raw_sys::general;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -134,4 +136,27 @@ pub fn scan_categories(
         .into(),
     )?;
     Ok((count as usize, arguments.walk_end))
+}
+
+/// Returns whether the vDSO of a process begins at `address`.
+pub fn is_vdso_at(pid: u32, address: u64) -> io::Result<bool> {
+    const PROCMAP_QUERY: libc::Ioctl = libc::_IOWR::<general::procmap_query>(b'f' as u32, 17);
+    const NAME: [u8; 7] = *b"[vdso]\0";
+    let (maps, mut name) = (File::open(procfs::path::of(pid, "maps"))?, [0; NAME.len()]);
+    let mut query = general::procmap_query {
+        size: size_of::<general::procmap_query>() as u64,
+        query_addr: address,
+        vma_name_size: name.len() as u32,
+        vma_name_addr: name.as_mut_ptr() as u64,
+        // SAFETY: It has only integers.
+        ..unsafe { std::mem::zeroed() }
+    };
+    // SAFETY: `query` holds its own size and the length of `name`, and both outlive the call.
+    let result = unsafe { libc::ioctl(maps.as_raw_fd(), PROCMAP_QUERY, ptr::from_mut(&mut query)) };
+    match check_errno(result.into()).map_err(|error| (error.raw_os_error(), error)) {
+        Ok(_) => Ok(query.vma_start == address && name == NAME),
+        // Nothing is there, or something with a longer name.
+        Err((Some(libc::ENOENT | libc::ENAMETOOLONG), _)) => Ok(false),
+        Err((_, error)) => Err(error),
+    }
 }

@@ -107,9 +107,7 @@ pub fn describe(
         .chain(stage!(CaptureOpenFiles))
         .chain(stage!(CaptureEnvironment))
         .try_for_each(|run| run(tree, &mut capture))?;
-    for image in &mut tree.processes {
-        guard_regions::describe(image, capture_mode)?;
-        threads::capture::describe(image)?;
-    }
-    Ok(())
+    guard_regions::describe(tree, capture_mode)?;
+    let mut all = tree.processes.iter_mut();
+    all.try_for_each(threads::capture::describe)
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Parses `/proc/PID/maps` (proc_pid_maps(5)).
 //!
-//! The maps of each vessel are read during the freeze, so lines are borrowed. The `procfs` crate allocates for each,
+//! Some maps are read during the freeze, so lines are borrowed. The `procfs` crate allocates for each,
 //! fails on a name that is not UTF-8, and panics on a file with a short name that starts with `/SYSV`.
 
 use crate::procfs;
@@ -28,6 +28,13 @@ pub struct Mapping<'a> {
 /// Reads the maps of a task, for [`parse`].
 pub fn read(task: impl Display) -> io::Result<String> {
     procfs::read_to_string(path::of(task, "maps"))
+}
+
+/// Returns the bytes of all mappings of a task but `[vsyscall]`, without listing them.
+pub fn total_size(task: impl Display) -> io::Result<u64> {
+    let text = procfs::read_record_to_string(path::of(task, "statm"))?;
+    let pages = procfs::first_number(&text).ok_or(io::ErrorKind::InvalidData)?;
+    Ok(pages.saturating_mul(pmig_wire::PAGE_SIZE))
 }
 
 /// Returns the mappings, in ascending order.

@@ -11,18 +11,27 @@ use pmig_image::membership::CgroupPath;
 use pmig_image::tree::Tree;
 use pmig_sys::procfs;
 use pmig_wire::membership::Autogroup;
+use std::collections::HashMap;
 use std::fs::File;
 
 /// Captures both. `tree.cgroup_namespace` must already be set.
 pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     tree.memberships.autogroups.clear();
+    // Only `setsid` changes the autogroup of a process. Session 0 stands for all that were created outside its PID namespace.
+    let mut of_session = HashMap::new();
     for image in &tree.processes {
-        let group =
-            autogroup::of(&image.host_tid().to_string()).map_err(io("read an autogroup"))?;
-        if let Some(group) = group.filter(|group| group.nice != 0) {
+        let session = image.process.session.get();
+        let nice = match of_session.get(&session).filter(|_| session != 0) {
+            Some(nice) => Some(*nice),
+            None => autogroup::of(&image.host_tid().to_string())
+                .map_err(io("read an autogroup"))?
+                .map(|group| group.nice),
+        };
+        of_session.extend(nice.map(|nice| (session, nice)));
+        if let Some(nice) = nice.filter(|nice| *nice != 0) {
             tree.memberships.autogroups.push(Autogroup {
                 pid: image.pid().into(),
-                nice: group.nice.into(),
+                nice: nice.into(),
             });
         }
     }

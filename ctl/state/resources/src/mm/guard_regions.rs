@@ -7,6 +7,7 @@ use pmig_image::error::io;
 use pmig_image::error::CaptureError;
 use pmig_image::page_scan;
 use pmig_image::process::Image;
+use pmig_image::tree::Tree;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_wire::mm::vma;
@@ -14,8 +15,21 @@ use pmig_wire::mm::GuardRegion;
 use pmig_wire::mm::Vma;
 
 /// Scans the mappings that may have guard regions, and records those found.
-pub fn describe(image: &mut Image, capture_mode: CaptureMode) -> Result<(), CaptureError> {
-    match find(image) {
+pub fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
+    if !(kernel_features::GUARD_REGIONS.is_here)().map_err(io("probe guard regions"))? {
+        return Ok(());
+    }
+    let is_unmarked = kernel_features::has_unmarked_guards().map_err(io("probe guard regions"))?;
+    let mut all = tree.processes.iter_mut();
+    all.try_for_each(|image| describe_process(image, is_unmarked, capture_mode))
+}
+
+fn describe_process(
+    image: &mut Image,
+    is_unmarked: bool,
+    capture_mode: CaptureMode,
+) -> Result<(), CaptureError> {
+    match find(image, is_unmarked) {
         Ok(guards) => {
             for guard in &guards {
                 let index = image
@@ -42,14 +56,12 @@ const GUARDED: ScanFilter = ScanFilter {
     protects: false,
 };
 
-fn find(image: &Image) -> Result<Vec<GuardRegion>, CaptureError> {
-    let is_unmarked = kernel_features::has_unmarked_guards().map_err(io("probe guard regions"))?;
+/// `is_unmarked` says that the kernel does not mark the mappings that have some.
+fn find(image: &Image, is_unmarked: bool) -> Result<Vec<GuardRegion>, CaptureError> {
     let may_hold = |flags: u64| {
         flags & vma::MAYBE_GUARD != 0 || is_unmarked && flags & (vma::SPECIAL | vma::HUGETLB) == 0
     };
-    if !(kernel_features::GUARD_REGIONS.is_here)().map_err(io("probe guard regions"))?
-        || !image.vmas.iter().any(|one| may_hold(one.flags.get()))
-    {
+    if !image.vmas.iter().any(|one| may_hold(one.flags.get())) {
         return Ok(Vec::new());
     }
     let pagemap = page_scan::open(image)?;

@@ -19,7 +19,9 @@ use pmig_host::error::VesselError;
 use pmig_image::limits::ADDRESS_END;
 use pmig_image::process::Image;
 use pmig_image::ranges;
+use pmig_sys::pagemap;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_vessels::advice::advise;
 use pmig_vessels::advice::length;
 use pmig_vessels::advice::name;
@@ -432,9 +434,20 @@ fn join(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
 }
 
 /// Checks that the vessel's mappings cover exactly the ranges of the image, apart from the stub.
+///
+/// Only the vDSO was not mapped at a fixed address, so its place and the total size tell. A listing costs more than all else
+/// that a small process needs, and is left to name the difference.
 pub fn verify(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
-    let maps = maps(vessel.pid()).map_err(VesselError::agent("read the vessel's mappings"))?;
-    let vdso = image.memory.vdso_start.get();
+    let failed = || VesselError::agent("read the vessel's mappings");
+    let (pid, vdso) = (vessel.pid(), image.memory.vdso_start.get());
+    let mut all = Vec::from_iter(image.vmas.iter().map(Image::range));
+    all.push(vessel.stub());
+    if procfs::maps::total_size(pid).map_err(failed())? == ranges::bytes(&all)
+        && (vdso == 0 || pagemap::is_vdso_at(pid, vdso).map_err(failed())?)
+    {
+        return Ok(());
+    }
+    let maps = maps(pid).map_err(failed())?;
     let found = maps
         .iter()
         .find(|(_, name)| name == "[vdso]")
