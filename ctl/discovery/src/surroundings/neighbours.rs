@@ -15,12 +15,14 @@ use crate::surroundings::comparison::Comparison;
 use crate::surroundings::comparison::Inhabitants;
 use pmig_core::obstacle::surroundings::DATA_EXPOSED;
 use pmig_host::found::Found;
-use pmig_host::process::ProcessFacts;
+use pmig_host::process;
 use pmig_host::set_aside::HOLDER;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::tasks;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -35,13 +37,18 @@ const UNIT_DIRECTORIES: [&str; 3] = [
 
 /// Returns the system services that have a process.
 pub(super) fn running() -> io::Result<BTreeSet<String>> {
-    let mut processes = ProcessFacts::all()?;
-    processes.retain(|process| process.cgroup.starts_with("/system.slice/"));
-    let cgroups = processes.iter().map(|process| &*process.cgroup);
-    Ok(cgroups
-        .filter_map(service::name_of)
-        .map(Into::into)
-        .collect())
+    let mut names = BTreeSet::new();
+    for pid in tasks::processes()? {
+        let cgroup = process::cgroup_of(pid?).unless_unreadable()?;
+        let cgroup = cgroup.filter(|cgroup| cgroup.starts_with("/system.slice/"));
+        names.extend(
+            cgroup
+                .as_deref()
+                .and_then(service::name_of)
+                .map(String::from),
+        );
+    }
+    Ok(names)
 }
 
 /// Returns the services that another unit is made to pull in.

@@ -25,6 +25,7 @@ use pmig_host::workload::Workload;
 use pmig_proto::Subject;
 use pmig_runtime::systemd::service;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::tasks;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::io;
@@ -113,13 +114,20 @@ fn listeners(
     sockets: &Sockets,
     inhabitants: &Inhabitants,
 ) -> io::Result<BTreeMap<Endpoint, Listener>> {
-    let (mut processes, mut all) = (ProcessFacts::all()?, BTreeMap::new());
+    let mut pids: Vec<u32> = tasks::processes()?.collect::<io::Result<_>>()?;
     // systemd has the listeners of socket units too.
-    processes.sort_by_key(|process| process.pid == 1);
-    for process in processes {
-        for endpoint in sockets.of(&[process.pid])?.endpoints() {
-            all.entry(endpoint)
-                .or_insert_with_key(|endpoint| listener(&process, endpoint, inhabitants));
+    pids.sort_by_key(|pid| (*pid == 1, *pid));
+    let mut all = BTreeMap::new();
+    for pid in pids {
+        let mut endpoints = sockets.of(&[pid])?.endpoints();
+        endpoints.retain(|endpoint| !all.contains_key(endpoint));
+        if !endpoints.is_empty()
+            && let Some(process) = ProcessFacts::read(pid)?
+        {
+            for endpoint in endpoints {
+                let listener = listener(&process, &endpoint, inhabitants);
+                all.insert(endpoint, listener);
+            }
         }
     }
     Ok(all)
