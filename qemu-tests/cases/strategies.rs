@@ -135,6 +135,11 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(180).thorough(),
         Case::new(
+            "precopy_takes_relocations: what a program has written in a private file mapping is not left for the pause",
+            relocations,
+        )
+        .timeout(180),
+        Case::new(
             "max_downtime_aborts: a program that would stand still for longer than wanted goes on where it is",
             wanted_downtime,
         ).thorough(),
@@ -450,6 +455,24 @@ fn idle_memory(cluster: &Cluster) -> Result<()> {
         "it stood still for {downtimes:?} µs"
     );
     workload.finish(cluster.guest(0))?;
+    Ok(())
+}
+
+fn relocations(cluster: &Cluster) -> Result<()> {
+    const PAGES: u64 = 4 << 8;
+    let mut agents = agents(cluster)?;
+    for strategy in ["auto", "hybrid", STORE] {
+        agents = agents.by(strategy);
+        let victim = "bench_victim size=2 relocated=4 processes=3 pause=50";
+        let workload = Workload::start(cluster.guest(0), victim)?;
+        let report = migrate(cluster, &agents, &workload, 0, 1)?;
+        let told: Value = serde_json::from_str(&report)?;
+        let number = |name: &str| told[name].as_u64().context("no count of pages");
+        let (all, ahead) = (number("pages")?, number("pages_ahead")?);
+        // The children inherit them.
+        ensure!(all - ahead < PAGES / 4 && all < 3 * PAGES, "{report}");
+        workload.finish(cluster.guest(1))?;
+    }
     Ok(())
 }
 

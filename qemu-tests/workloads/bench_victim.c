@@ -5,6 +5,8 @@
  * pulse=0 there is none. The program also measures that itself, which includes the offset between the clocks of two hosts, and logs GAP <nanoseconds>. At the
  * end it checks all that it has in memory. With sweep=1 it reads a word of each page in every turn. With shared=<n> its memory is
  * shared: 1 anonymous, 2 System V, 3 a memfd, 4 a file on tmpfs. The files are the program, or with distinct=1 in the working directory.
+ * With relocated=<MiB> it also fills a private mapping of LOG.data, which its children inherit. With closes_log=1 it has no file
+ * open for writing until the end.
  *
  * In each turn it can also write to so many pages (write=<n>), one after the other, compute (steps=<n>), and read a page at random (read=1).
  * It goes before all others then, as if it had a processor of its own, and LOG.turns tells of each turn in nanoseconds when it began, how
@@ -25,10 +27,11 @@ static uint64_t next(uint64_t *state)
 	return *state ^= *state << 17;
 }
 
-enum { PRIVATE, SHARED_ANONYMOUS, SYSTEM_V, MEMFD, TMPFS };
+enum { PRIVATE, SHARED_ANONYMOUS, SYSTEM_V, MEMFD, TMPFS, PRIVATE_FILE };
 
 static void *map(size_t bytes, int kind)
 {
+	char path[PATH_MAX + 8];
 	void *memory;
 	int id;
 
@@ -43,14 +46,19 @@ static void *map(size_t bytes, int kind)
 		id = CHECK_CALL("open", kind == MEMFD ? memfd_create("victim", 0) : open("/dev/shm/victim", O_RDWR | O_CREAT, 0600));
 		CHECK_CALL("ftruncate", ftruncate(id, bytes));
 		return mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, id, 0);
+	case PRIVATE_FILE:
+		snprintf(path, sizeof(path), "%s.data", check.log);
+		CHECK_CALL("truncate", close(creat(path, 0600)) ?: truncate(path, bytes));
+		id = CHECK_CALL("open", open(path, O_RDONLY));
+		return mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE, id, 0);
 	default:
 		return mmap(NULL, bytes, PROT_READ | PROT_WRITE, (kind == PRIVATE ? MAP_PRIVATE : MAP_SHARED) | MAP_ANONYMOUS, -1, 0);
 	}
 }
 
-static uint64_t *fill(size_t bytes, uint64_t seed)
+static uint64_t *fill(size_t bytes, uint64_t seed, int kind)
 {
-	uint64_t *memory = map(bytes, check_number("shared", PRIVATE));
+	uint64_t *memory = map(bytes, kind);
 
 	CHECK(memory != MAP_FAILED, "no memory");
 	for (size_t i = 0; i < bytes / sizeof(*memory); i++)
@@ -64,6 +72,9 @@ static void verify(const uint64_t *memory, size_t bytes, uint64_t seed)
 		CHECK(memory[i] == next(&seed), "the word %zu of %zu MiB is another", i, bytes / MIB);
 }
 
+static uint64_t *relocated;
+static size_t relocated_bytes;
+
 static void *wait_forever(void *nothing)
 {
 	for (;;)
@@ -71,19 +82,33 @@ static void *wait_forever(void *nothing)
 	return nothing;
 }
 
+/* Makes `path` the standard output and error, and the log. */
+static void log_to(const char *path)
+{
+	int fd = CHECK_CALL("open", open(path, O_WRONLY | O_APPEND));
+
+	dup2(fd, STDOUT_FILENO);
+	dup2(fd, STDERR_FILENO);
+	dup2(fd, check.log_fd);
+	close(fd);
+}
+
 static void be_child(int number, const int filling[2])
 {
 	size_t bytes = check_number("each", 1) * MIB;
-	uint64_t seed = 100 + number, *memory = fill(bytes, seed);
+	uint64_t seed = 100 + number, *memory = fill(bytes, seed, check_number("shared", PRIVATE));
 	sigset_t set;
 	int signal;
 
+	if (check_number("closes_log", 0))
+		log_to("/dev/null");
 	close(filling[0]);
 	close(filling[1]);
 	sigemptyset(&set);
 	sigaddset(&set, SIGUSR1);
 	sigwait(&set, &signal);
 	verify(memory, bytes, seed);
+	verify(relocated, relocated_bytes, 9);
 	_exit(0);
 }
 
@@ -179,7 +204,10 @@ int main(int argc, char **argv)
 	processes = check_number("processes", 1);
 	sweeps = check_number("sweep", 0);
 	children = calloc(processes, sizeof(*children));
-	memory = fill(bytes, 7);
+	memory = fill(bytes, 7, check_number("shared", PRIVATE));
+	relocated_bytes = check_number("relocated", 0) * MIB;
+	if (relocated_bytes)
+		relocated = fill(relocated_bytes, 9, PRIVATE_FILE);
 	sigemptyset(&set);
 	sigaddset(&set, SIGUSR1);
 	sigprocmask(SIG_BLOCK, &set, NULL);
@@ -209,6 +237,8 @@ int main(int argc, char **argv)
 	check.pause_ms = check_number("pause", 1);
 	busy_begin(memory, bytes);
 	check_ready();
+	if (check_number("closes_log", 0))
+		log_to("/dev/null");
 	last = check_clock(CLOCK_REALTIME);
 	do {
 		int64_t now = check_clock(CLOCK_REALTIME);
@@ -225,6 +255,8 @@ int main(int argc, char **argv)
 		if (fd >= 0)
 			CHECK_EQUAL("pwrite", pwrite(fd, &(uint64_t){ ++pulse }, sizeof(pulse), 0), (ssize_t)sizeof(pulse));
 	} while (!check_turn());
+	if (check_number("closes_log", 0))
+		log_to(check.log);
 	check_log("GAP %lld", (long long)longest);
 	check_log("RESUMED %lld", (long long)resumed);
 	busy_tell();
@@ -238,5 +270,6 @@ int main(int argc, char **argv)
 		CHECK_EQUAL("waitpid", waitpid(children[i], &status, 0), children[i]);
 		CHECK_EQUAL("status of a child", status, 0);
 	}
+	verify(relocated, relocated_bytes, 9);
 	check_done(pulse);
 }

@@ -4,7 +4,8 @@
  * what was there. Whoever writes to a page checks first that it is as it was left. large=<MiB> (default 24) is written to by each of the
  * writers, who pause after rest=<n> pages (default 64) on the average, for sleep=<ms> (default 1); another thread does after about a quarter as
  * many changes of mappings. With piece=<bytes> a page repeats what it begins with, so that it can be compressed. With drops=1 a
- * writer drops half of the pages that it comes to, which must be zero until it fills them again.
+ * writer drops half of the pages that it comes to, which must be zero until it fills them again. A further thread does
+ * likewise in a private mapping of the program's file.
  */
 #include "check.h"
 #include <sys/mman.h>
@@ -88,6 +89,67 @@ static void *write_pages(void *argument)
 			check_page("written, at the end", pages + i * PAGE, piece, seeds[i]);
 	}
 	return NULL;
+}
+
+/* A page of a private file mapping is the file's, all zeros, or filled by its seed. */
+enum { OF_FILE, ZEROED, FIRST_SEED, FILE_PAGES = 128 };
+
+static void check_file_page(const char *page, const char *original, uint64_t seed)
+{
+	if (seed == OF_FILE)
+		CHECK(!memcmp(page, original, PAGE), "the page at %p is not the file's", page);
+	else if (seed == ZEROED)
+		check_zero("zeroed in a file mapping", page, PAGE);
+	else
+		check_filled("written in a file mapping", page, PAGE, seed);
+}
+
+static void *write_file_pages(void *unused)
+{
+	enum { LENGTH = FILE_PAGES * PAGE };
+	uint64_t state = 1234, seeds[FILE_PAGES];
+	int fd = CHECK_CALL("open", open("/proc/self/exe", O_RDONLY));
+	char *pages = mmap(NULL, LENGTH, PROT_READ | PROT_WRITE, MAP_PRIVATE, fd, 0);
+	const char *original = mmap(NULL, LENGTH, PROT_READ, MAP_PRIVATE, fd, 0);
+
+	CHECK(pages != MAP_FAILED && original != MAP_FAILED, "mmap: %s", strerror(errno));
+	CHECK(lseek(fd, 0, SEEK_END) >= LENGTH, "the program is too small");
+	for (size_t i = 0; i < FILE_PAGES; i++)
+		check_fill(pages + i * PAGE, PAGE, seeds[i] = FIRST_SEED + i);
+	while (!ends) {
+		/* Low pages change often and high ones seldom, so that some stay clean for each number of rounds. */
+		size_t index = next(&state) % FILE_PAGES >> next(&state) % 6;
+		char *page = pages + index * PAGE;
+
+		check_file_page(page, original + index * PAGE, seeds[index]);
+		switch (next(&state) % 6) {
+		case 0:
+			CHECK_CALL("madvise", madvise(page, PAGE, MADV_DONTNEED));
+			seeds[index] = OF_FILE;
+			break;
+		case 1:
+			CHECK(mmap(page, PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_FIXED, fd, index * PAGE) == page, "mmap: %s", strerror(errno));
+			seeds[index] = OF_FILE;
+			break;
+		case 2:
+			CHECK_CALL("mprotect", mprotect(page, PAGE, PROT_READ));
+			CHECK_CALL("mprotect", mprotect(page, PAGE, PROT_READ | PROT_WRITE));
+			break;
+		case 3:
+			memset(page, 0, PAGE);
+			seeds[index] = ZEROED;
+			break;
+		default:
+			check_fill(page, PAGE, seeds[index] = FIRST_SEED + next(&state) / 2);
+		}
+		/* This maps the file's page in place of a dropped one. */
+		if (next(&state) % 2)
+			check_file_page(page, original + index * PAGE, seeds[index]);
+		check_sleep(10);
+	}
+	for (size_t i = 0; i < FILE_PAGES; i++)
+		check_file_page(pages + i * PAGE, original + i * PAGE, seeds[i]);
+	return unused;
 }
 
 /* Does something else with a mapping. */
@@ -178,7 +240,7 @@ static void fork_and_write(char *pages, size_t length, uint64_t turn)
 int main(int argc, char **argv)
 {
 	enum { SHARED = 64 * PAGE };
-	pthread_t threads[WRITERS + 1];
+	pthread_t threads[WRITERS + 2];
 	uint64_t turn = 0;
 	char *pages;
 
@@ -188,6 +250,7 @@ int main(int argc, char **argv)
 	for (uintptr_t i = 0; i < WRITERS; i++)
 		CHECK(!pthread_create(&threads[i], NULL, write_pages, (void *)i), "no thread");
 	CHECK(!pthread_create(&threads[WRITERS], NULL, change_mappings, NULL), "no thread");
+	CHECK(!pthread_create(&threads[WRITERS + 1], NULL, write_file_pages, NULL), "no thread");
 	check_ready();
 	do {
 		if (check_number("forks", 1))
@@ -195,7 +258,7 @@ int main(int argc, char **argv)
 		turn++;
 	} while (!check_turn());
 	ends = true;
-	for (int i = 0; i <= WRITERS; i++)
+	for (int i = 0; i < WRITERS + 2; i++)
 		pthread_join(threads[i], NULL);
 	check_done(turn);
 }

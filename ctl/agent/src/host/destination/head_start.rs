@@ -64,7 +64,9 @@ impl HostDestination {
             match self.next_order()? {
                 Order::End => return self.streams.run(Stream::end_compression).map(drop),
                 Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
-                Order::Pages(_) => self.receive_stored(&nowhere).map(drop)?,
+                Order::Pages(_) | Order::StagedPages(_) => {
+                    self.receive_stored(&nowhere).map(drop)?
+                }
                 Order::Layout(_) => {}
                 Order::Await | Order::Shmem(..) => {
                     let text = "a head start has only private memory";

@@ -12,6 +12,7 @@ use pmig_memory::postcopy::missing_pages::MissingPages;
 use pmig_memory::postcopy::receiver::PostcopyReceiver;
 use pmig_memory::postcopy::receiver::PostcopyTransfer;
 use pmig_memory::precopy::receive::PrecopiedPages;
+use pmig_memory::staging::mappings;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -97,8 +98,8 @@ impl HostDestination {
             )));
         };
         let mut missing_pages = MissingPages::with_deferral(&self.tree, index, self.may_defer);
-        if self.vessels.restorer.is_staged(index) {
-            missing_pages.forget_precopied();
+        if let Some(staged) = self.vessels.restorer.staged_mappings(index) {
+            missing_pages.forget_staged(&mappings::stored(staged, image));
         }
         if !missing_pages.is_empty() {
             // Pages installed now would fault in whole huge pages, covering the missing pages too.

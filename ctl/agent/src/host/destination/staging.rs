@@ -9,6 +9,7 @@ use crate::host::streams::Stream;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
 use pmig_image::file::OpenFile;
+use pmig_image::process::Image;
 use pmig_image::ranges;
 use pmig_image::shmem::Inode;
 use pmig_image::tree::Tree;
@@ -21,6 +22,7 @@ use pmig_memory::precopy::order::PREPARES;
 use pmig_memory::precopy::order::STAGES;
 use pmig_memory::precopy::receive::PrecopiedPages;
 use pmig_memory::precopy::receive::PrecopyReceiver;
+use pmig_memory::precopy::rounds;
 use pmig_memory::staged::StagedMemory;
 use pmig_memory::staging::vessels::StagingVessels;
 use pmig_memory::strategy::BULK_BYTES;
@@ -31,6 +33,8 @@ use pmig_proto::Precopied;
 use pmig_proto::Role;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+use pmig_wire::mm::Vma;
 use pmig_wire::PAGE_SIZE;
 use std::fmt::Display;
 use std::io;
@@ -69,7 +73,11 @@ impl HostDestination {
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.reservation.request(bytes);
         // Staged pages exist once, stored ones twice.
-        PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
+        let stored = match self.can_stage() {
+            true => rounds::file_bytes_bound(&self.tree).min(bytes),
+            false => bytes,
+        };
+        PrecopiedPages::has_room(bytes.midpoint(stored))
     }
 
     /// Receives pre-copied memory, and prebuilds the processes.
@@ -243,7 +251,8 @@ impl HostDestination {
                 Order::Shmem(inode, parts) => {
                     *pages += self.receive_shmem(receiver, inode, &parts, &mut buffer)?
                 }
-                Order::Pages(pid) => {
+                Order::Pages(_) => *pages += self.receive_stored(receiver)?,
+                Order::StagedPages(pid) => {
                     let vessels = self.vessels.restorer.staged().vessels.as_ref();
                     *pages += match vessels.and_then(|vessels| vessels.receiver(pid)) {
                         Some(whose) => {
@@ -251,7 +260,11 @@ impl HostDestination {
                                 .run(move |stream| stream.receive_batch(whose))?
                                 .pages
                         }
-                        None => self.receive_stored(receiver)?,
+                        // All pre-copied memory has been discarded, or is now.
+                        None => {
+                            self.discard(receiver, "pages without a layout");
+                            self.receive_stored(receiver)?
+                        }
                     };
                 }
             }
@@ -375,12 +388,15 @@ impl HostDestination {
             .vessels
             .iter_mut()
             .for_each(|vessels| vessels.retain(tree));
-        let stored = tree
-            .processes
-            .iter()
-            .filter(|image| !staged.holds(image.host_pid()));
-        stored
-            .map(|image| ranges::bytes(&ranges::from_wire(&image.sent_ahead)))
-            .sum()
+        let stored = |image: &Image| {
+            let pages = ranges::from_wire(&image.sent_ahead);
+            let has_file = |mapping: &&Vma| mapping.flags.get() & vma::FILE != 0;
+            let files = Vec::from_iter(image.vmas.iter().filter(has_file).map(Image::range));
+            match staged.holds(image.host_pid()) {
+                true => ranges::bytes(&ranges::intersect(&pages, &files)),
+                false => ranges::bytes(&pages),
+            }
+        };
+        tree.processes.iter().map(stored).sum()
     }
 }

@@ -4,6 +4,7 @@
 use crate::host::streams::lost;
 use crate::host::streams::Stream;
 use crate::host::streams::Streams;
+use pmig_image::ranges;
 use pmig_memory::page_store::PageStore;
 use pmig_memory::postcopy::request::ProcessMemory;
 use pmig_memory::precopy::order::Order;
@@ -137,11 +138,20 @@ impl PageSink for StreamSink<'_> {
         totals: &mut PageTotals,
     ) -> Result<Vec<PageRange>, Failure> {
         let pid = process.pid;
-        let (ranges, begin) = (pages.clone(), Instant::now());
-        self.order(&Order::Pages(pid), &[], totals)?;
-        let sent = self
-            .streams
-            .run(move |stream| stream.send_batch((session, pid), &ranges))?;
+        let (mut sent, begin) = (PageTotals::default(), Instant::now());
+        let stored = ranges::subtract(&pages, &process.staged_addresses());
+        let staged = ranges::subtract(&pages, &stored);
+        for (order, part) in [
+            (Order::StagedPages(pid), staged),
+            (Order::Pages(pid), stored),
+        ] {
+            if !part.is_empty() {
+                self.order(&order, &[], totals)?;
+                let part = ranges::to_wire(&part);
+                let send = move |stream: &mut Stream| stream.send_batch((session, pid), &part);
+                sent.add(self.streams.run(send)?);
+            }
+        }
         totals.add(sent);
         let rate = self.probes.after(sent.bytes, begin.elapsed());
         if let Some(rate) = rate.filter(|_| self.compressed_from.is_none()) {

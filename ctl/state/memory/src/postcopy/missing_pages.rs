@@ -56,10 +56,10 @@ impl MissingPages {
         }
     }
 
-    /// Leaves out the pre-copied pages, which are in place already.
-    pub fn forget_precopied(&mut self) {
+    /// Leaves out the pre-copied pages but the `stored` ones. The others are in place already.
+    pub fn forget_staged(&mut self, stored: &[Range<u64>]) {
         self.here.clear();
-        self.before.clear();
+        self.before = ranges::to_wire(stored);
     }
 
     /// Returns whether no page is missing when the process resumes.

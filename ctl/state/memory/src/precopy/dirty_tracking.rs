@@ -16,6 +16,7 @@
 //! | another process has written to `clear_refs` | clean | the log is stale |
 //!
 //! Swap and NUMA balancing keep the bits. `MADV_DONTNEED`, `MADV_FREE` and the THP shrinker leave a hole or the zero page, which is never clean.
+//! In a file mapping the file's page may follow, so there the caller takes every invalidated page for dirty.
 
 use crate::precopy::failures::limitation;
 use pmig_image::limits::ADDRESS_END;
@@ -60,7 +61,7 @@ const DIRTY: ScanFilter = ScanFilter {
     all: pagemap::SOFT_DIRTY,
     ..pagemap::OWN
 };
-/// [`pagemap::OWN`] for anonymous mappings. The test for file pages would look up each `struct page`.
+/// Like [`pagemap::OWN`], with file pages. The test for those would look up each `struct page`.
 const MAPPED: ScanFilter = ScanFilter {
     none: pagemap::ZERO | pagemap::GUARD,
     ..pagemap::OWN
@@ -81,7 +82,7 @@ pub(crate) struct DirtyLog {
     whole: Vec<Range<u64>>,
     /// How much of the former khugepaged has collapsed in the last round.
     pub(crate) collapsed_bytes: u64,
-    /// The anonymous VMAs at the last clear.
+    /// The tracked VMAs at the last clear.
     mappings: Vec<Range<u64>>,
     /// The pages that it may have left writable.
     unprotected: Vec<Range<u64>>,
@@ -91,7 +92,7 @@ pub(crate) struct DirtyLog {
 }
 
 impl DirtyLog {
-    /// Starts tracking the anonymous `mappings` of a frozen process. Up to `split_limit` bytes of huge pages are split at once.
+    /// Starts tracking the private `mappings` of a frozen process. Up to `split_limit` bytes of huge pages are split at once.
     pub(crate) fn start(
         pid: u32,
         tracker: Tracker,
@@ -170,7 +171,7 @@ impl DirtyLog {
         !self.whole.is_empty() && self.hot_huge_pages().is_ok_and(|hot| hot == self.whole)
     }
 
-    /// Begins the next round of the frozen process, which has these anonymous `mappings` and `clean` pages.
+    /// Begins the next round of the frozen process, which has these tracked `mappings` and `clean` pages.
     pub(crate) fn renew(
         &mut self,
         mappings: Vec<Range<u64>>,
@@ -232,12 +233,18 @@ impl DirtyLog {
         self.tracker.invalidations().map(drop)
     }
 
+    /// Returns the addresses whose entries may have been replaced since the last clear, in ascending order.
+    pub(crate) fn invalidated(&self) -> io::Result<Vec<Range<u64>>> {
+        let log = self.tracker.invalidations()?;
+        Ok(ranges::join([log.dirty, log.other].concat()))
+    }
+
     /// Estimates the clean pages among `candidates`, both in ascending order.
     pub(crate) fn unchanged(&self, candidates: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
         Ok(self.inspect(candidates, &[])?.0)
     }
 
-    /// Returns the parts of the anonymous `vmas` in which a write may have set no bit, under a `VM_SOFTDIRTY` that is gone.
+    /// Returns the parts of the tracked `vmas` in which a write may have set no bit, under a `VM_SOFTDIRTY` that is gone.
     fn doubtful(&self, vmas: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
         let mut found = vmas.to_vec();
         found.retain(|vma| !is_within_one(&self.mappings, vma));
@@ -250,7 +257,7 @@ impl DirtyLog {
         Ok(ranges::join(found))
     }
 
-    /// Like [`Self::unchanged`], but exact for a frozen process with these anonymous `vmas`. Also returns all pages in and between the
+    /// Like [`Self::unchanged`], but exact for a frozen process with these tracked `vmas`. Also returns all pages in and between the
     /// candidates. Outside anonymous mappings, those include file pages.
     pub(crate) fn inspect(
         &self,

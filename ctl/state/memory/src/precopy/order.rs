@@ -27,14 +27,17 @@ pub enum Order {
     /// The rest of every stream is compressed.
     Compress,
     /// Every stream has a header that selects this process, some of its frames, and an end.
+    /// They are stored.
     Pages(u32),
-    /// Creates or updates the staged address space of a process. Its later pages go there.
+    /// Creates or updates the staged address space of a process.
     Layout(Layout),
     /// The bytes of these ranges of a shmem file follow.
     Shmem(Inode, Vec<Range<u64>>),
     /// Comes before any shared memory or the second round if the destination has said [`PREPARES`]. That answers with a byte once it is prepared.
     /// After a head start it also follows each round but the last, whose pages may still be in the socket buffers.
     Await,
+    /// Like [`Self::Pages`], for pages that go into its staged address space.
+    StagedPages(u32),
 }
 
 /// In the destination's first byte: it stages memory.

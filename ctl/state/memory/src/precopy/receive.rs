@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Receives and stores the pre-copied pages of processes that are not [staged](crate::staging). Pages are kept in
+//! Receives and stores the pre-copied pages that are not [staged](crate::staging). Pages are kept in
 //! sparse files, at offsets derived from their addresses, until it is known which of them are still valid.
 
 use nix::fcntl::fallocate;
@@ -144,15 +144,6 @@ impl PrecopiedPages {
             let file = self.files.get(&region);
             let freed = file.map(|file| fallocate(file, how, part.start as i64, length));
             if let Some(Err(error)) = freed {
-                tracing::debug!(%error, "cannot free pre-copied pages");
-            }
-        }
-    }
-
-    /// Frees all pages of a process. Reading them fails afterwards.
-    pub(crate) fn forget(&self, pid: u32) {
-        for (_, file) in self.files().filter(|((own, _), _)| *own == pid) {
-            if let Err(error) = file.set_len(0) {
                 tracing::debug!(%error, "cannot free pre-copied pages");
             }
         }

@@ -69,12 +69,16 @@ pub fn addresses(kept: &[Kept]) -> Vec<Range<u64>> {
     ranges::join(kept.iter().map(|part| Image::range(&part.vma)).collect())
 }
 
-/// Returns whether the `staged` mappings can become the address space of the frozen `image`, with all its pre-copied pages.
+/// Returns the pre-copied pages of the frozen `image` that lie outside its `staged` mappings, and so are [stored](crate::precopy::receive).
+pub fn stored(staged: &[Vma], image: &Image) -> Vec<Range<u64>> {
+    let staged = ranges::join(staged.iter().map(Image::range).collect());
+    ranges::subtract(&image.sent_ahead, &staged)
+}
+
+/// Returns whether the `staged` mappings can become the address space of the frozen `image`, with all pages that were pre-copied into them.
 pub fn serve(staged: &[Vma], image: &Image) -> bool {
-    let lost = ranges::subtract(
-        &ranges::from_wire(&image.sent_ahead),
-        &addresses(&kept(staged, &image.vmas)),
-    );
+    let pages = ranges::subtract(&image.sent_ahead, &stored(staged, image));
+    let lost = ranges::subtract(&pages, &addresses(&kept(staged, &image.vmas)));
     image.inherited.is_none() && image.sharing.memory.get() == 0 && lost.is_empty()
 }
 

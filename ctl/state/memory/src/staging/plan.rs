@@ -14,7 +14,7 @@ const INHERITED_SHARE: u64 = 128;
 /// The memory of a process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Footprint {
-    /// Pre-copied pages in mappings that can be staged, and in others.
+    /// Pre-copied pages in mappings that can be staged, and in other anonymous ones.
     pub(crate) own: u64,
     pub(crate) unstageable: u64,
     /// Pages that it shares with its parent: those that the parent has staged, and the others.

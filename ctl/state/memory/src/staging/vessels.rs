@@ -169,7 +169,8 @@ impl StagingVessels {
             vma.flags
                 .set(vma.flags.get() & mappings::STAGED | vma::DONTFORK);
         }
-        if !self.all.contains_key(&pid) {
+        let is_first = !self.all.contains_key(&pid);
+        if is_first {
             let new = self.fork(layout)?;
             self.kernel
                 .vessel(self.session, new.vessel.pid(), self.control.stub())
@@ -191,7 +192,9 @@ impl StagingVessels {
             });
             given?.map_err(failed)?;
         }
-        store.forget(pid);
+        for (mapping, _) in layout.mappings.iter().filter(|_| is_first) {
+            store.free(pid, mapping);
+        }
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use pmig_host::error::VesselError;
 use pmig_image::shmem::Inode;
 use pmig_image::tree::Tree;
 use pmig_memory::staged::StagedMemory;
+use pmig_wire::mm::Vma;
 
 impl TreeRestorer {
     /// Returns the staged memory.
@@ -32,8 +33,8 @@ impl TreeRestorer {
         vessels.map_or(Ok(()), |vessels| vessels.map_stubs(&self.control))
     }
 
-    /// Returns whether the process at `index` has got a staged address space, with all its pre-copied pages.
-    pub fn is_staged(&self, index: usize) -> bool {
-        self.staged_vmas.contains_key(&index)
+    /// Returns the mappings that the process at `index` has got with a staged address space, if it has.
+    pub fn staged_mappings(&self, index: usize) -> Option<&[Vma]> {
+        self.staged_vmas.get(&index).map(Vec::as_slice)
     }
 }

@@ -1,17 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Computes the layouts of the processes that the destination [stages](crate::staging).
 
-use crate::cow::capture::shared_pages;
-use crate::precopy::dirty_tracking::scan;
 use crate::precopy::dirty_tracking::DirtyLog;
 use crate::precopy::order::Layout;
+use crate::precopy::rounds::written_files;
 use crate::precopy::rounds::PrecopyProcess;
 use crate::staging::mappings;
 use crate::staging::plan::Footprint;
 use pmig_image::process::Image;
 use pmig_image::ranges;
-use pmig_sys::pagemap;
-use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
 use std::io;
@@ -31,9 +28,10 @@ impl PrecopyProcess {
             .into_iter()
             .partition(mappings::is_stageable);
         let mapped = ranges::join(vmas.iter().map(Image::range).collect());
+        let files = ranges::join(written_files(&others));
         let due = ranges::from_wire(pages);
         let there = ranges::subtract(&self.sent, &due);
-        let due = ranges::intersect(&due, &mapped);
+        let due = ranges::intersect(&due, &ranges::join([&mapped[..], &files].concat()));
         let mut layout = Layout {
             pid: self.pid,
             mappings: vmas
@@ -53,26 +51,24 @@ impl PrecopyProcess {
             layout.retained = self.recorded(inherited);
             layout.parent = self.parent.filter(|_| !layout.retained.is_empty());
             layout.stored = ranges::intersect(&there, &mapped);
-            let own = ranges::bytes(&layout.stored) + ranges::bytes(&due);
+            let own = ranges::bytes(&ranges::intersect(&self.sent, &mapped));
+            let of_files = ranges::bytes(&ranges::intersect(&self.sent, &files));
             let inherited = ranges::bytes(&layout.retained);
-            let mut footprint = Footprint {
+            let footprint = Footprint {
                 own,
-                unstageable: ranges::bytes(&self.sent).saturating_sub(own),
+                unstageable: ranges::bytes(&self.sent).saturating_sub(own + of_files),
                 inherited,
                 unshared: ranges::bytes(&self.shared) - inherited,
                 inherited_mappings: self.parent.map_or(0, |_| others.len() as u64),
                 others_excess: earlier.iter().chain(later).map(|other| other.excess).sum(),
             };
-            if let Some(parent) = self.parent.filter(|_| footprint.is_worth_staging()) {
-                let bytes = self.shared_file_bytes(parent, &others).map(Some);
-                footprint.unshared += self.recorded(bytes)?;
-            }
             if !footprint.is_worth_staging() {
                 return None;
             }
             self.excess = footprint.excess();
         }
-        self.sent = ranges::join([due.as_slice(), &layout.retained, &layout.stored].concat());
+        let stored = ranges::subtract(&ranges::intersect(&there, &files), &self.staged_addresses());
+        self.sent = ranges::join([&due[..], &layout.retained, &layout.stored, &stored].concat());
         self.staged = Some(vmas);
         *pages = ranges::to_wire(&due);
         Some(layout)
@@ -90,15 +86,5 @@ impl PrecopyProcess {
         let sent = ranges::intersect(&ranges::intersect(&self.sent, shared), &kept);
         let current: Vec<_> = log.vmas()?.iter().map(Image::range).collect();
         Ok(log.inspect(&sent, &current)?.0)
-    }
-
-    /// Returns how many bytes of its private file mappings, which are among `vmas`, it shares with `parent`.
-    fn shared_file_bytes(&self, parent: u32, vmas: &[Vma]) -> io::Result<u64> {
-        let private = vmas
-            .iter()
-            .filter(|vma| vma.flags.get() & (vma::SHARED | vma::SPECIAL) == 0);
-        let pages = scan(self.pid, private.map(Image::range), &pagemap::OWN)?;
-        let shared = shared_pages(parent, self.pid, &pages).map_err(io::Error::other)?;
-        Ok(ranges::bytes(&shared))
     }
 }

@@ -34,10 +34,20 @@ use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::ops::Range;
+use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 
 /// Up to this many bytes of a tree's huge pages are split at once: a pass over their PTEs adds little to the downtime.
 const SPLIT_AT_ONCE: u64 = 32 << 20;
+/// The pages in the file mappings of a process are pre-copied if they have so many bytes. The destination stores them, so that they
+/// exist twice, and installing any takes a thread and a request.
+const FILE_BYTES: RangeInclusive<u64> = 128 << 10..=64 << 20;
+
+/// Returns how many bytes of the file mappings of `tree` can be pre-copied.
+pub fn file_bytes_bound(tree: &Tree) -> u64 {
+    let bound = |image: &Image| ranges::bytes(&written_files(&image.vmas)).min(*FILE_BYTES.end());
+    tree.processes.iter().map(bound).sum()
+}
 
 /// Returns whether something may write to the tree's memory without dirty tracking noticing. Network file systems do so
 /// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
@@ -78,19 +88,33 @@ pub struct PrecopyProcess {
 pub struct CleanPages {
     /// In ascending order.
     pub pages: Vec<Range<u64>>,
-    /// Whether the destination has them in a staged address space.
+    /// Whether the destination has a staged address space for the process.
     pub is_staged: bool,
     /// The scan that has found them.
     pub scanned: Scanned,
 }
 
-/// Returns the mappings of a process that can be tracked: the private anonymous ones.
-///
-/// When a file-backed page is written again after `MADV_DONTNEED`, there is a moment in which it has been replaced but
-/// looks clean (`set_pte_range()`, mm/memory.c).
+/// Returns the private anonymous mappings of a process.
 fn mappings(pid: u32) -> io::Result<Vec<Range<u64>>> {
     let text = procfs::maps::read(pid)?;
     Ok(anonymous(&text))
+}
+
+/// Returns the private file mappings among `vmas` that are or were writable, such as the data and the relocations of a library.
+fn written_files(vmas: &[Vma]) -> Vec<Range<u64>> {
+    let is_written = |mapping: &&Vma| {
+        let flags = mapping.flags.get();
+        flags & (vma::FILE | vma::SHARED | vma::HUGETLB | vma::DEVICE) == vma::FILE
+            && flags & (vma::WRITE | vma::ACCOUNT) != 0
+    };
+    vmas.iter().filter(is_written).map(Image::range).collect()
+}
+
+/// Returns the mappings of both lists in ascending order. Adjacent ones stay apart.
+fn both(mut all: Vec<Range<u64>>, others: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    all.extend(others);
+    all.sort_unstable_by_key(|mapping| mapping.start);
+    all
 }
 
 /// Returns whether a process with these `maps` can have I/O in flight, and so pinned pages, while it is frozen.
@@ -117,7 +141,7 @@ fn fork_parent(pid: u32, others: &[u32]) -> Option<u32> {
     parent.filter(|parent| program(*parent) == program(pid))
 }
 
-/// Returns the pages of a frozen process that can be pre-copied if it migrates together with `others`.
+/// Returns the anonymous pages of a frozen process that can be pre-copied if it migrates together with `others`.
 pub(crate) fn trackable_pages(pid: u32, others: &[u32]) -> io::Result<Vec<Range<u64>>> {
     let found = scan(pid, mappings(pid)?, &pagemap::OWN)?;
     match fork_parent(pid, others).is_some() {
@@ -130,12 +154,14 @@ impl PrecopyProcess {
     /// Starts tracking a frozen process with its write tracker ([`pmig_sys::kernel::Kernel::track`]). `others` are the other
     /// pre-copied processes. Unless it `splits_all`, a large process keeps the huge pages that it does not write to.
     pub fn start(pid: u32, tracker: OwnedFd, others: &[u32], splits_all: bool) -> io::Result<Self> {
+        let tracker = Tracker::new(tracker);
+        let mappings = both(mappings(pid)?, written_files(&tracker.mappings()?));
         Ok(Self {
             pid,
             log: Some(DirtyLog::start(
                 pid,
-                Tracker::new(tracker),
-                mappings(pid)?,
+                tracker,
+                mappings,
                 if splits_all {
                     u64::MAX
                 } else {
@@ -164,10 +190,22 @@ impl PrecopyProcess {
     fn renew(&mut self) -> io::Result<()> {
         // Check before reading the bits: no such writer can appear in a frozen process.
         let may_clear = !dirty_tracking::has_unfrozen_writers(self.pid);
-        let vmas = mappings(self.pid)?;
-        self.sent = self.unchanged(&vmas)?;
+        let files = self.file_mappings()?;
+        let vmas = both(mappings(self.pid)?, files.clone());
+        self.sent = self.without_replaced(self.unchanged(&vmas)?, &files)?;
         let log = self.log.as_mut().filter(|_| may_clear);
         log.map_or(Ok(()), |log| log.renew(vmas, &self.sent))
+    }
+
+    /// Returns its file mappings that are pre-copied.
+    fn file_mappings(&self) -> io::Result<Vec<Range<u64>>> {
+        let log = self.log.as_ref();
+        log.map_or(Ok(Vec::new()), |log| Ok(written_files(&log.vmas()?)))
+    }
+
+    /// Returns the addresses of its staged mappings. The destination stores its other pages.
+    pub fn staged_addresses(&self) -> Vec<Range<u64>> {
+        ranges::join(self.staged.iter().flatten().map(Image::range).collect())
     }
 
     /// Records an error for [`clean_pages`]. If tracking has ended, that is its cause.
@@ -241,7 +279,9 @@ impl PrecopyProcess {
         };
         log.ensure_valid()?;
         let maps = procfs::maps::read(self.pid)?;
-        let present = scan(self.pid, anonymous(&maps), &pagemap::OWN)?;
+        let files = ranges::join(self.file_mappings()?);
+        let tracked = [anonymous(&maps), files.clone()].concat();
+        let present = scan(self.pid, tracked, &pagemap::OWN)?;
         let mut unsent = ranges::subtract(&present, &self.sent);
         if has_async_io(&maps) {
             unsent = log.write_protected(&unsent)?;
@@ -251,17 +291,24 @@ impl PrecopyProcess {
             let shared = shared_pages(parent, self.pid, &unsent);
             self.shared = shared.map_err(|error| io::Error::other(error.to_string()))?;
         }
-        Ok(ranges::subtract(&unsent, &self.shared))
+        let unsent = ranges::subtract(&unsent, &self.shared);
+        let of_files = |pages: &[Range<u64>]| ranges::bytes(&ranges::intersect(pages, &files));
+        Ok(
+            match FILE_BYTES.contains(&(of_files(&unsent) + of_files(&self.sent))) {
+                true => unsent,
+                false => ranges::subtract(&unsent, &files),
+            },
+        )
     }
 
-    /// Returns the sent pages of the frozen process that are still clean. `vmas` are its anonymous ones.
+    /// Returns the sent pages of the frozen process that are still clean. `vmas` are its tracked ones.
     fn unchanged(&self, vmas: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
         dirty_tracking::ensure_reliable(self.pid)?;
         Ok(self.inspect(&ranges::join(vmas.to_vec()), vmas)?.0)
     }
 
-    /// [Inspects](DirtyLog::inspect) the sent pages in `mappings`, parts of its anonymous `vmas`. Those of a round were listed while the process
-    /// ran, so a file may have been mapped there before the pages were scanned.
+    /// [Inspects](DirtyLog::inspect) the sent pages in `mappings`, parts of its tracked `vmas`. Those of a round were listed while the process
+    /// ran, so something else may have been mapped there before the pages were scanned.
     fn inspect(
         &self,
         mappings: &[Range<u64>],
@@ -273,6 +320,21 @@ impl PrecopyProcess {
         log.inspect(&ranges::intersect(&self.sent, mappings), vmas)
     }
 
+    /// Returns `clean` without the pages in the mappings `files` whose entry has been invalidated. The file's page, or a copy
+    /// of it for a long-term pin, takes the place of a dropped one without a soft-dirty bit (`wp_page_copy()`, mm/memory.c).
+    fn without_replaced(
+        &self,
+        clean: Vec<Range<u64>>,
+        files: &[Range<u64>],
+    ) -> io::Result<Vec<Range<u64>>> {
+        let suspects = ranges::intersect(&clean, files);
+        let Some(log) = self.log.as_ref().filter(|_| !suspects.is_empty()) else {
+            return Ok(clean);
+        };
+        let replaced = ranges::intersect(&suspects, &log.invalidated()?);
+        Ok(ranges::subtract(&clean, &replaced))
+    }
+
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
     /// If the log `is_doubtful`, procfs is asked whether it is reliable.
     fn find_clean(&self, image: &Image, is_doubtful: bool) -> io::Result<Option<CleanPages>> {
@@ -282,23 +344,22 @@ impl PrecopyProcess {
         let is_anonymous = |one: &&Vma| {
             one.flags.get() & (vma::SHARED | vma::FILE | vma::SPECIAL | vma::HUGETLB) == 0
         };
-        let vmas: Vec<_> = image
-            .vmas
-            .iter()
-            .filter(is_anonymous)
-            .map(Image::range)
-            .collect();
-        let mappings = match &self.staged {
-            Some(staged) => {
-                staging::mappings::addresses(&staging::mappings::kept(staged, &image.vmas))
-            }
-            None => ranges::join(vmas.clone()),
-        };
+        let anonymous = image.vmas.iter().filter(is_anonymous).map(Image::range);
+        let anonymous = Vec::from_iter(anonymous);
+        let files = written_files(&image.vmas);
+        let vmas = both(anonymous.clone(), files.clone());
+        let kept = staging::mappings::kept(self.staged.as_deref().unwrap_or_default(), &image.vmas);
+        let lost = ranges::subtract(
+            &self.staged_addresses(),
+            &staging::mappings::addresses(&kept),
+        );
+        let mappings = ranges::subtract(&ranges::join(vmas.clone()), &lost);
         let (pages, scanned) = self.inspect(&mappings, &vmas)?;
+        let pages = self.without_replaced(pages, &files)?;
         Ok((!pages.is_empty()).then(|| CleanPages {
             pages,
             is_staged: self.staged.is_some(),
-            scanned: scanned.within(&mappings),
+            scanned: scanned.within(&ranges::join(anonymous)),
         }))
     }
 
@@ -311,7 +372,7 @@ impl PrecopyProcess {
         in_background(Some(logs).filter(|logs| !logs.is_empty()), drop);
     }
 
-    /// Stops tracking, and returns the sent pages of the frozen process that are still clean.
+    /// Stops tracking, and returns the sent anonymous pages of the frozen process that are still clean.
     pub fn finish(mut self) -> Vec<Range<u64>> {
         let unchanged = mappings(self.pid)
             .and_then(|vmas| self.unchanged(&vmas))
@@ -416,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn only_private_anonymous_mappings_are_tracked() {
+    fn private_anonymous_mappings_are_told_by_their_lines() {
         let text = "1000-2000 r-xp 00000000 fe:00 5 /bin/true
 3000-4000 rw-p 00000000 00:00 0 [heap]
 5000-6000 rw-p 00000000 00:00 0
