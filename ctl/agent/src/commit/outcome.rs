@@ -20,6 +20,9 @@ use crate::shared::doubt::Doubt;
 use crate::shared::doubt::Outcome;
 use crate::shared::thaw_barrier::Verdict;
 
+/// How long a member of a group that runs waits for the others, whose thaw may have failed.
+const THAWS_LIMIT: Duration = Duration::from_secs(2);
+
 impl Doubt {
     fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
         Ok(agent.journal.write(
@@ -108,7 +111,8 @@ impl Doubt {
         let in_doubt = |text| Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown);
         let group = || agent.journal.group(self.migration, &self.entry);
         // The checkpoints of a group have met before.
-        let has_siblings = group().len() > 1 && self.entry.peer.host != PEER;
+        let members = group();
+        let has_siblings = members.len() > 1 && self.entry.peer.host != PEER;
         if has_siblings {
             let prepare = || {
                 self.parked
@@ -138,6 +142,11 @@ impl Doubt {
         };
         // The source may recall the job as soon as it has been told.
         let thawed = self.thaw(&|thawed_at| {
+            // What follows would compete with the thaws of the others, for the disk and the CPUs.
+            if has_siblings {
+                let limit = limit.min(THAWS_LIMIT);
+                agent.thaw_barrier.await_thaws(migration, &members, limit);
+            }
             register();
             runs(thawed_at);
         });

@@ -64,6 +64,23 @@ impl ThawBarrier {
         verdict
     }
 
+    /// Forgets the thawed `member`, and waits at most `limit` until the others of its `group` run too.
+    pub(crate) fn await_thaws(
+        &self,
+        member: MigrationId,
+        group: &[(MigrationId, State)],
+        limit: Duration,
+    ) {
+        self.leave(member);
+        let is_frozen = |votes: &mut Votes| {
+            !votes.is_closed && group.iter().any(|(id, _)| votes.prepared.contains(id))
+        };
+        drop(
+            self.changed
+                .wait_timeout_while(lock(&self.votes), limit, is_frozen),
+        );
+    }
+
     /// Ends all waiting. The next agent goes on.
     pub(crate) fn close(&self) {
         lock(&self.votes).is_closed = true;
@@ -91,5 +108,30 @@ impl Votes {
         }
         let are_prepared = group.iter().all(|(id, _)| self.prepared.contains(id));
         are_prepared.then_some(Verdict::Run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+
+    #[test]
+    fn a_thawed_member_waits_for_the_thaws_of_its_group_alone() {
+        const FOR_GOOD: Duration = Duration::from_secs(3600);
+        let [first, second, stranger] = [1, 2, 3].map(|byte| MigrationId::from_bytes([byte; 16]));
+        let group = [(first, State::Running), (second, State::Ready)];
+        let barrier = ThawBarrier::default();
+        lock(&barrier.votes).prepared = [first, second, stranger].into();
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| {
+                barrier.await_thaws(first, &group, FOR_GOOD);
+                lock(&barrier.votes).prepared.clone()
+            });
+            let is_frozen = |votes: &mut Votes| votes.prepared.contains(&first);
+            drop(barrier.changed.wait_while(lock(&barrier.votes), is_frozen));
+            barrier.await_thaws(second, &group, FOR_GOOD);
+            assert_eq!(waiter.join().expect("no panic"), [stranger].into());
+        });
     }
 }
