@@ -69,10 +69,11 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 /// A victim, its options, and how many flushes, programs and sleeps its pause has. Two flushes are of the journals, and one is of
-/// the copy of its log.
-const DELAYS: [(&str, &str, [usize; 3]); 3] = [
+/// the copy of its log. The program is the proxy.
+const DELAYS: [(&str, &str, [usize; 3]); 4] = [
     ("size=16", "--home=never", [3, 0, 0]),
     ("size=16", "--home=always", [2, 0, 0]),
+    ("size=16 foreground=1", "", [2, 1, 0]),
     ("size=1 each=1 processes=16", "--home=never", [3, 0, 0]),
 ];
 
@@ -90,11 +91,11 @@ fn delays(cluster: &Cluster) -> Result<()> {
 }
 
 /// A victim, its options, and how many messages cross the network in turn during its pause. Three are the image, `ready` and the
-/// commit. A job has two more for `Wanted`, and a visitor's others are requests to its home node.
+/// commit. A job has two more for the copy of its log, and a visitor's others are requests to its home node.
 const CROSSINGS: [(&str, &str, usize); 3] = [
     ("size=4", "--home=never", 5),
     ("size=4", "--home=always", 15),
-    ("size=1 each=1 processes=16", "--home=never", 5),
+    ("size=1 each=1 processes=16 closes_log=1", "--home=never", 3),
 ];
 
 fn round_trips(cluster: &Cluster) -> Result<()> {
@@ -108,25 +109,29 @@ fn round_trips(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The longest pause of a program that reads all of its 128 MiB in every turn, by the default strategy, milliseconds.
-const SWEEPING: f64 = 22.0;
+/// The longest pause of these victims by the default strategy, milliseconds. The first two read all of their 128 MiB in every turn.
+const PAUSES: [(&str, &str, f64); 3] = [
+    ("size=128 sweep=1", "--home=never", 22.0),
+    ("size=128 sweep=1", "--home=always", 33.0),
+    ("size=1 each=1 processes=16", "--home=never", 105.0),
+];
 
 /// Clean pages add nothing to the pause, and the report tells it within a fifth.
-fn sweeping(counted: &Counted<'_>) -> Result<()> {
+fn pause(counted: &Counted<'_>, (victim, options, most): (&str, &str, f64)) -> Result<()> {
     let mut seen = Vec::new();
     for _ in 0..RUNS / 4 {
-        let cost = counted.migrate("size=128 sweep=1", "auto")?;
+        let cost = counted.migrate_with(victim, options)?;
         let (pause, told) = (
             cost.downtime * 1e3,
             cost.report["downtime_us"].as_f64().unwrap_or(0.0) / 1e3,
         );
-        println!("          128 MiB, swept: {pause:.1} ms, reported as {told:.1} ms");
-        if pause <= SWEEPING && (0.8..1.2).contains(&(told / pause)) {
+        println!("          {victim} {options}: {pause:.1} ms, reported as {told:.1} ms");
+        if pause <= most && (0.8..1.2).contains(&(told / pause)) {
             return Ok(());
         }
         seen.push(cost);
     }
-    bail!("a sweeping program may pause for {SWEEPING} ms: {seen:?}")
+    bail!("{victim} {options} may pause for {most} ms: {seen:?}")
 }
 
 /// The total time for each of these victims by the default strategy, milliseconds, with the same margin.
@@ -173,7 +178,9 @@ fn cost(cluster: &Cluster) -> Result<()> {
             bail!("{options}: {time:.1} ms, allowed are {most}\n{phases}\n{threads}");
         }
     }
-    sweeping(&counted)?;
+    for limit in PAUSES {
+        pause(&counted, limit)?;
+    }
     for (victim, most) in TOTAL_TIMES {
         total_time(&counted, victim, most)?;
     }

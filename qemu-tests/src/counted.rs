@@ -21,6 +21,9 @@ use crate::guest::Guest;
 /// How long one victim may take: those with much memory fill it.
 const PATIENCE: u64 = 300;
 
+/// The option with which a shell waits for the victim, which so leaves a deputy.
+pub const FROM_A_SHELL: &str = "foreground=1";
+
 /// A guest that is two hosts.
 #[derive(Debug)]
 pub struct Counted<'cluster> {
@@ -120,11 +123,18 @@ impl<'cluster> Counted<'cluster> {
     /// Starts a victim, has it moved by a command of the shell that finds its PID in `$PID`, and lets it check itself. Gives for how long it
     /// did not run, seconds.
     pub fn gap(&self, victim: &str, command: &str) -> Result<f64> {
+        let start = format!(
+            "env -C / /pmig/workloads/bench_victim /run/victim/log beat=0 pulse=0 {victim}"
+        );
+        let start = match victim.contains(FROM_A_SHELL) {
+            true => format!("setsid --fork sh -c '{start}; exit' </dev/null &>/dev/null; until grep -qs ^READY victim/log; do sleep 0.1; done"),
+            false => format!("{start} || {{ cat victim/log >&2; exit 1; }}"),
+        };
         let told = self.guest.run_ok_within(
             PATIENCE,
             &format!(
                 "cd /run; rm -rf victim; mkdir victim
-                env -C / /pmig/workloads/bench_victim /run/victim/log beat=0 pulse=0 {victim} || {{ cat victim/log >&2; exit 1; }}
+                {start}
                 PID=$(sed -n 's/^READY //p' victim/log)
                 {command}
                 touch victim/log.finish

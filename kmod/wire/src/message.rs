@@ -34,7 +34,7 @@
 //!                 ◄────────────────   Welcome, digests of pages that are there already
 //!                 ◄──────────────── Precopied   all pre-copied pages have arrived
 //! Capture, Records … ─────────────►             the frozen process
-//!                 ◄──────────────── Wanted, Records …   the same again, for what has changed
+//!                 ◄──────────────── Wanted, Records …   the same again for what has changed, if any file is offered
 //!   page frames ──────────────────►
 //! PagesSent ──────────────────────►
 //!                 ◄──────────────── Ready       parked, journaled

@@ -19,11 +19,9 @@ use anyhow::anyhow;
 use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
+use qemu_tests::counted::FROM_A_SHELL;
 use qemu_tests::rig::patience;
 use qemu_tests::Cluster;
-
-/// The option with which a shell waits for the victim, which so becomes a visitor.
-pub(crate) const FROM_A_SHELL: &str = "foreground=1";
 
 /// Between two looks at its pulse.
 const PAUSE: Duration = Duration::from_micros(200);
