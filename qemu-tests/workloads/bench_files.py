@@ -18,12 +18,14 @@ NOBODY = 65534
 EXPORT_FLAGS = 0x2412
 NEVER = 2**31 - 1
 LONG_BYTES = 128 << 20
+DEPTH = 30
 
 
 def make_files() -> None:
     (TOP / "small").mkdir(parents=True)
     for number in range(200):
         (TOP / f"small/{number}").write_bytes(os.urandom(4096))
+    TOP.joinpath(*["deep"] * DEPTH).mkdir(parents=True)
     (TOP / "large").write_bytes(os.urandom(32 << 20))
     subprocess.check_call(["chown", "-R", "nobody:", TOP])
 
@@ -85,6 +87,14 @@ def read_system() -> None:
             path.read_bytes()
 
 
+def list_tree() -> None:
+    for _ in range(200):
+        path = "deep"
+        while names := os.listdir(path):
+            path += "/" + names[0]
+        assert path.count("deep") == DEPTH
+
+
 def timed(step: Callable[[], None]) -> float:
     begin = time.monotonic()
     step()
@@ -99,7 +109,8 @@ def work(directory: str) -> None:
     print(file=sys.stderr, flush=True)
     sys.stdin.read()
     read_system()
-    print(json.dumps([timed(step) for step in (read_small, read_small, create, read_large, read_large, log, compute, read_system)]))
+    steps = (read_small, read_small, create, read_large, read_large, log, compute, read_system, list_tree)
+    print(json.dumps([timed(step) for step in steps]))
 
 
 def stream() -> None:

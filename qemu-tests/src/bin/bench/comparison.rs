@@ -7,6 +7,7 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde::Serialize;
 
+use crate::phases::Phases;
 use crate::statistics;
 use crate::statistics::Ratio;
 
@@ -24,6 +25,9 @@ pub(crate) struct Comparison {
     pub(crate) ratio: Ratio,
     /// The largest ratio that meets the goal.
     pub(crate) limit: Option<f64>,
+    /// Those of the migrations that have given the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) phases: Phases,
 }
 
 impl Comparison {
@@ -37,6 +41,7 @@ impl Comparison {
             baseline: statistics::median(&baselines) * scale,
             ratio: Ratio::of(pairs),
             limit: None,
+            phases: Phases::new(),
         }
     }
 

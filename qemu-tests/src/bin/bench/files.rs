@@ -10,7 +10,7 @@ use qemu_tests::rig::Rig;
 
 const METER: &str = "/pmig/workloads/bench_files.py";
 /// In the order of the meter.
-pub(crate) const WORK: [&str; 8] = [
+pub(crate) const WORK: [&str; 9] = [
     "stat and read 200 files of 4 KiB",
     "read those files again",
     "create and remove 200 files",
@@ -19,6 +19,7 @@ pub(crate) const WORK: [&str; 8] = [
     "write 2,000 lines to a log",
     "compute",
     "read 1,500 files in /usr",
+    "list a tree 30 directories deep, 200 times",
 ];
 
 /// Measures between two guests, without TLS, which NFS lacks too.

@@ -21,6 +21,8 @@ pub(crate) struct Times {
     /// The downtime and the page wait that pmig reports.
     pub(crate) reported: f64,
     pub(crate) total: f64,
+    /// What `pmigctl migrate --json` has printed.
+    pub(crate) report: Value,
 }
 
 impl Times {
@@ -29,6 +31,7 @@ impl Times {
             pause,
             reported: seconds(report, "downtime_us")? + seconds(report, "page_wait_us")?,
             total: seconds(report, "total_us")?,
+            report: report.clone(),
         })
     }
 }

@@ -36,6 +36,7 @@ mod make;
 mod native;
 mod page;
 mod pause;
+mod phases;
 mod plot;
 mod relays;
 mod remote;
@@ -48,7 +49,6 @@ mod statistics;
 mod tcp;
 mod victim;
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,6 +62,7 @@ use counted::Counts;
 use counted::Gap;
 use goals::Goal;
 use hosts::Hosts;
+use phases::Phases;
 use qemu_tests::accel::Accel;
 use qemu_tests::agents::Agents;
 use qemu_tests::children;
@@ -178,8 +179,7 @@ struct Row {
     criu_downtime: f64,
     /// Of the two, pair by pair.
     ratio: Ratio,
-    /// How long each phase took in which the victim stood still: name and seconds, the medians.
-    phases: Vec<(String, f64)>,
+    phases: Phases,
 }
 
 /// All that was measured.
@@ -434,10 +434,10 @@ fn compare(
     strategy: &str,
     count: u32,
 ) -> Result<Row> {
-    let mut phases = Phases::default();
+    let mut reports: Vec<Value> = Vec::new();
     let mut ours = || -> Result<f64> {
         let victim = Victim::start(cluster, options)?;
-        phases.add(&agents.migrate(0, victim.pid, 1)?)?;
+        reports.push(serde_json::from_str(&agents.migrate(0, victim.pid, 1)?)?);
         Ok(victim.finish(cluster)?.seconds)
     };
     let theirs = || cluster.by_criu(options, strategy);
@@ -452,31 +452,8 @@ fn compare(
         downtime: statistics::median(&own),
         criu_downtime: statistics::median(&other),
         ratio: Ratio::of(&pairs),
-        phases: phases.medians(),
+        phases: phases::medians(&Vec::from_iter(&reports))?,
     })
-}
-
-/// Phases in which the victim stands still.
-const STANDSTILL: [&str; 6] = ["freeze", "capture", "transfer", "rebuild", "commit", "thaw"];
-
-/// How long they took, one after the other.
-#[derive(Debug, Default)]
-struct Phases(HashMap<&'static str, Vec<f64>>);
-
-impl Phases {
-    fn add(&mut self, report: &str) -> Result<()> {
-        let report: Value = serde_json::from_str(report)?;
-        for name in STANDSTILL {
-            self.0.entry(name).or_default().push(phase(&report, name)?);
-        }
-        Ok(())
-    }
-
-    fn medians(&self) -> Vec<(String, f64)> {
-        let median =
-            |name: &&str| Some(((*name).to_owned(), statistics::median(self.0.get(name)?)));
-        STANDSTILL.iter().filter_map(median).collect()
-    }
 }
 
 /// Compares the rate at which pages are sent with that of raw TCP between the same guests.

@@ -28,6 +28,8 @@ const OF_THE_MAIN_RUN: &[Headline] = &[
     ("migration | total time of a job that sweeps 128 MiB ÷ raw TCP", "Total time of that job", "plain TCP"),
     ("migration | pause of 32 processes with 256 MiB ÷ CRIU's", "Pause of 32 processes of 8 MiB each", "CRIU"),
     ("migration | total time of 32 processes with 256 MiB ÷ raw TCP", "Total time of those processes", "plain TCP"),
+    ("migration | pause of 32 processes with 256 MiB on two CPUs and slow disks", "Their pause with two CPUs and slow disks", "CRIU"),
+    ("migration | pause of a visitor", "Pause of the first job as a visitor", "detached"),
     ("migration | pause for 1000 files ÷ that for 100", "Pause with 1,000 open files", "100 files"),
     ("clients | redis, 512 MiB ÷ CRIU", "Longest wait of a client of redis with 512 MiB", "CRIU"),
     ("clients | PostgreSQL ÷ CRIU", "The same for PostgreSQL", "CRIU"),

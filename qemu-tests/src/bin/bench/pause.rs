@@ -9,6 +9,7 @@ use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::cluster::Builder;
 use qemu_tests::cluster::Shape;
+use qemu_tests::counted::FROM_A_SHELL;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 
@@ -17,11 +18,11 @@ use crate::counted::AHEAD;
 use crate::counted::LATE;
 use crate::hosts;
 use crate::hosts::Hosts;
+use crate::phases;
 use crate::rival::Criu;
 use crate::stalls::AUTO;
 use crate::statistics::in_turns;
 use crate::victim::Victim;
-use crate::victim::FROM_A_SHELL;
 
 const MIB: f64 = 1048576.0;
 const SWEEP: &str = "size=128 sweep=1";
@@ -58,23 +59,65 @@ pub(crate) fn boot(rig: &Rig, logs: &str) -> Result<Cluster> {
     Builder::new(shape).logs(rig.fresh_logs(logs)?).boot()
 }
 
-/// Measures jobs of a shell, those whose names contain `only`. CRIU gets them without the shell, whose tie it cannot keep.
-pub(crate) fn of_jobs(rig: &Rig, criu: &Path, only: &str, runs: u32) -> Result<Vec<Comparison>> {
-    let cluster = &boot(rig, "bench-pause")?;
-    Criu::install(cluster, criu)?;
-    let _agents = cluster.with_insecure_agents()?;
-    let by_pmig = |victim: &str| cluster.by_pmig(&format!("{victim} {FROM_A_SHELL}"), AUTO);
+/// Compares the pauses and total times of the detached jobs whose names contain `only`. `setup` ends the names of the rows.
+fn beside_peers(cluster: &Cluster, only: &str, setup: &str, runs: u32) -> Result<Vec<Comparison>> {
+    let by_pmig = |victim: &str| cluster.by_pmig(victim, AUTO);
     by_pmig("size=8").and(cluster.by_criu("size=1", AHEAD))?;
     let mut rows = Vec::new();
     for (name, victim, mib) in JOBS.into_iter().filter(|(name, ..)| name.contains(only)) {
         let peers = || Ok((cluster.by_criu(victim, AHEAD)?, cluster.by_tcp(mib)?));
         let all = in_turns(runs, || by_pmig(victim), peers)?;
+        let phases = phases::medians(&Vec::from_iter(all.iter().map(|(own, _)| &own.report)))?;
         let all = all
             .iter()
             .map(|(own, (criu, tcp))| ((own.pause, *criu), (own.total, *tcp)));
         let (pauses, totals): (Vec<_>, Vec<_>) = all.unzip();
-        rows.push(times(&format!("pause of {name} ÷ CRIU's"), &pauses));
-        rows.push(times(&format!("total time of {name} ÷ raw TCP"), &totals));
+        rows.push(Comparison {
+            phases,
+            ..times(&format!("pause of {name}{setup} ÷ CRIU's"), &pauses)
+        });
+        rows.push(times(
+            &format!("total time of {name}{setup} ÷ raw TCP"),
+            &totals,
+        ));
+    }
+    Ok(rows)
+}
+
+/// Measures the tree on hosts with two CPUs, whose state directories are on disks that take 10 ms for a request.
+fn with_slow_disks(rig: &Rig, criu: &Path, runs: u32) -> Result<Vec<Comparison>> {
+    const DISK: &str = "modprobe null_blk gb=1 memory_backed=1 cache_size=64 irqmode=2 completion_nsec=10000000
+        mkfs.ext4 -q -E nodiscard,lazy_itable_init=0,lazy_journal_init=0 /dev/nullb0 64M && mkdir -p /var/lib/pmig && mount /dev/nullb0 /var/lib/pmig";
+    let builder = Cluster::builder().guests(2).memory_mib(2048);
+    let cluster = &builder.logs(rig.fresh_logs("bench-disks")?).boot()?;
+    cluster.in_each_guest(|_, guest| guest.run_ok_within(120, DISK))?;
+    Criu::install(cluster, criu)?;
+    let _agents = cluster.with_insecure_agents()?;
+    beside_peers(cluster, JOBS[1].0, " on two CPUs and slow disks", runs)
+}
+
+/// Measures the jobs whose names contain `only`.
+pub(crate) fn of_jobs(rig: &Rig, criu: &Path, only: &str, runs: u32) -> Result<Vec<Comparison>> {
+    let mut rows = on_one_cpu(rig, criu, only, runs)?;
+    if "slow disks".contains(only) {
+        rows.extend(with_slow_disks(rig, criu, runs)?);
+    }
+    Ok(rows)
+}
+
+fn on_one_cpu(rig: &Rig, criu: &Path, only: &str, runs: u32) -> Result<Vec<Comparison>> {
+    let cluster = &boot(rig, "bench-pause")?;
+    Criu::install(cluster, criu)?;
+    let _agents = cluster.with_insecure_agents()?;
+    let mut rows = beside_peers(cluster, only, "", runs)?;
+    if "visitor".contains(only) {
+        let by_pmig = |options| cluster.by_pmig(&format!("{SWEEP} {options}"), AUTO);
+        let all = in_turns(runs, || by_pmig(FROM_A_SHELL), || by_pmig(""))?;
+        let pauses = Vec::from_iter(all.iter().map(|(own, other)| (own.pause, other.pause)));
+        rows.push(Comparison {
+            phases: phases::medians(&Vec::from_iter(all.iter().map(|(own, _)| &own.report)))?,
+            ..times("pause of a visitor ÷ that of the detached job", &pauses)
+        });
     }
     if "open files".contains(only) {
         rows.push(tenfold(
