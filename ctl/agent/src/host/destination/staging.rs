@@ -330,7 +330,7 @@ impl HostDestination {
     fn lay_out(&mut self, receiver: &PrecopyReceiver, layout: &Layout) {
         let vessels = self.vessels.restorer.staged().vessels.as_mut();
         let done = vessels
-            .zip(receiver.store().as_ref())
+            .zip(receiver.store().as_mut())
             .map(|(vessels, store)| vessels.lay_out(layout, &self.tree, store));
         match done {
             Some(Ok(())) => {}

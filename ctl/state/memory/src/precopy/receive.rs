@@ -74,6 +74,8 @@ pub(crate) fn regions(
 #[derive(Debug, Default)]
 pub struct PrecopiedPages {
     files: HashMap<Region, File>,
+    /// What staging vessels have taken, by PID. These holes must not be read as zeros.
+    taken: HashMap<u32, Vec<Range<u64>>>,
     /// The checkpoint that has the pages instead.
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
 }
@@ -94,15 +96,15 @@ impl PrecopiedPages {
     pub fn of(files: Vec<(Region, File)>) -> Self {
         Self {
             files: files.into_iter().collect(),
-            checkpoint: None,
+            ..Self::default()
         }
     }
 
     /// Creates a store that reads a checkpoint.
     pub fn in_checkpoint(checkpoint: Arc<Checkpoint>) -> Self {
         Self {
-            files: HashMap::new(),
             checkpoint: Some(checkpoint),
+            ..Self::default()
         }
     }
 
@@ -116,9 +118,19 @@ impl PrecopiedPages {
         self.files.iter().map(|(region, file)| (*region, file))
     }
 
-    fn file(&self, region: Region) -> io::Result<&File> {
-        let file = self.files.get(&region);
-        file.ok_or_else(|| invalid_data("the pages were not pre-copied"))
+    /// Yields the files that have `pages` of a process, each with its part.
+    fn parts(
+        &self,
+        pid: u32,
+        pages: &Range<u64>,
+    ) -> impl Iterator<Item = io::Result<(&File, Range<u64>)>> {
+        let taken = self.taken.get(&pid).map_or(&[][..], Vec::as_slice);
+        let is_whole = ranges::clip(taken, pages).next().is_none();
+        regions(pid, pages).map(move |(region, part)| {
+            let file = self.files.get(&region).filter(|_| is_whole);
+            let file = file.ok_or_else(|| invalid_data("the pages were not pre-copied"))?;
+            Ok((file, part))
+        })
     }
 
     /// Reads pages of a process.
@@ -128,9 +140,10 @@ impl PrecopiedPages {
         }
         let mut bytes = vec![0; pages.end.saturating_sub(pages.start) as usize];
         let mut rest = bytes.as_mut_slice();
-        for (region, part) in regions(pid, pages) {
+        for found in self.parts(pid, pages) {
+            let (file, part) = found?;
             let (own, next) = rest.split_at_mut((part.end - part.start) as usize);
-            self.file(region)?.read_exact_at(own, part.start)?;
+            file.read_exact_at(own, part.start)?;
             rest = next;
         }
         Ok(bytes)
@@ -149,6 +162,13 @@ impl PrecopiedPages {
         }
     }
 
+    /// Frees the `mappings` that the staging vessel of a process has got. Reading them fails until they are stored again.
+    pub(crate) fn give_up(&mut self, pid: u32, mappings: Vec<Range<u64>>) {
+        mappings.iter().for_each(|pages| self.free(pid, pages));
+        let taken = self.taken.entry(pid).or_default();
+        *taken = ranges::join([std::mem::take(taken), mappings].concat());
+    }
+
     /// Returns whether this host has memory for `bytes` of pre-copied pages, which exist twice until the processes run.
     pub fn has_room(bytes: u64) -> bool {
         let needed = bytes.saturating_mul(2).saturating_add(RESERVE);
@@ -164,8 +184,13 @@ impl PrecopiedPages {
 
     /// Stores pages of a process.
     pub fn keep(&mut self, pid: u32, bytes: &[u8], address: u64) -> io::Result<()> {
-        let mut rest = bytes;
-        for (region, part) in regions(pid, &(address..address.saturating_add(bytes.len() as u64))) {
+        let (mut rest, pages) = (bytes, address..address.saturating_add(bytes.len() as u64));
+        if let Some(taken) = self.taken.get_mut(&pid)
+            && ranges::clip(taken, &pages).next().is_some()
+        {
+            *taken = ranges::subtract(taken, std::slice::from_ref(&pages));
+        }
+        for (region, part) in regions(pid, &pages) {
             let count = self.files.len();
             let file = match self.files.entry(region) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -212,8 +237,9 @@ impl PrecopiedPages {
                     to.write_all(&self.read(pid, &(start..end))?)?;
                     continue;
                 }
-                for (region, part) in regions(pid, &(start..end)) {
-                    send(self.file(region)?, part, to)?;
+                for found in self.parts(pid, &(start..end)) {
+                    let (file, part) = found?;
+                    send(file, part, to)?;
                 }
             }
         }
@@ -336,6 +362,23 @@ mod tests {
         let expected = [page(1), page(4)].concat();
         assert!(given == stream(&[(0x5000, &expected), (0, b"")]));
         assert!(ahead.give(8, &wanted, read).is_err());
+    }
+
+    #[test]
+    fn pages_that_were_given_up_are_not_read_as_zeros() {
+        let (mut ahead, page) = (PrecopiedPages::default(), |n| n * PAGE_SIZE);
+        let ones = vec![1; page(4) as usize];
+        ahead.keep(7, &ones, 0).expect("kept");
+        ahead.give_up(7, vec![page(0)..page(1), page(1)..page(3)]);
+        ahead.keep(7, &ones[..page(1) as usize], 0).expect("kept");
+        let read = |n| ahead.read(7, &(page(n)..page(n + 1)));
+        let found = [0, 1, 2, 3].map(|n| read(n).map(|bytes| bytes[0]).map_err(|e| e.kind()));
+        let missing = Err(io::ErrorKind::InvalidData);
+        assert_eq!(found, [Ok(1), missing, missing, Ok(1)]);
+        let drain = |mut socket: &UnixStream| io::copy(&mut socket, &mut io::sink());
+        let given = ahead.give(7, &[ranges::wire(&(0..page(4)))], drain);
+        let error = given.map(drop).expect_err("a hole").to_string();
+        assert!(error.contains("not pre-copied"), "{error}");
     }
 
     #[test]

@@ -162,7 +162,7 @@ impl StagingVessels {
         &mut self,
         layout: &Layout,
         survey: &Tree,
-        store: &PrecopiedPages,
+        store: &mut PrecopiedPages,
     ) -> Result<(), VesselError> {
         let (pid, mut vmas) = (layout.pid, layout.vmas());
         for vma in &mut vmas {
@@ -192,8 +192,9 @@ impl StagingVessels {
             });
             given?.map_err(failed)?;
         }
-        for (mapping, _) in layout.mappings.iter().filter(|_| is_first) {
-            store.free(pid, mapping);
+        if is_first {
+            let mappings = layout.mappings.iter().map(|(pages, _)| pages.clone());
+            store.give_up(pid, mappings.collect());
         }
         Ok(())
     }
