@@ -160,40 +160,123 @@ pub fn always_allows(program: &[Instruction], call: u32, architecture: u32) -> b
 }
 
 /// As [`always_allows`], without the system calls that bypass filters.
-pub fn allows_by_program(program: &[Instruction], call: u32, architecture: u32) -> bool {
-    let mut value = 0u32;
-    let mut pc = 0usize;
-    // Jumps only go forward, so this terminates.
-    while let Some(one) = program.get(pc) {
-        let operand = one.k.get();
-        let jump = |condition: bool| {
-            usize::from(match condition {
-                true => one.jump_true,
-                false => one.jump_false,
-            })
+fn allows_by_program(program: &[Instruction], call: u32, architecture: u32) -> bool {
+    Machine::default().run(program, call, architecture)
+}
+
+/// Returns those of `calls` that the program allows for all arguments. Bit 0 stands for the system call `first`.
+///
+/// An allow list compares the number with each of hundreds, so all take one path until a comparison singles one out.
+pub fn allowed_among(
+    program: &[Instruction],
+    first: u32,
+    mut calls: u64,
+    architecture: u32,
+) -> u64 {
+    let (mut shared, mut has_number, mut allowed) = (Machine::default(), false, 0);
+    while calls != 0 {
+        let Some(one) = program.get(shared.pc) else {
+            break;
         };
-        let skip = match one.code.get() {
+        let (code, operand) = (one.code.get(), one.k.get());
+        let call = |bit: u32| first.wrapping_add(bit);
+        let leaving = match code {
+            _ if !has_number => 0,
+            code::JEQ_K => 1u64.checked_shl(operand.wrapping_sub(first)).unwrap_or(0),
+            code::JGE_K | code::JGT_K | code::JSET_K => {
+                select(calls, |bit| holds(code, call(bit), operand))
+            }
+            code::AND_K => calls,
+            _ => 0,
+        };
+        allowed |= select(calls & leaving, |bit| {
+            let value = call(bit);
+            Machine { value, ..shared }.run(program, value, architecture)
+        });
+        calls &= !leaving;
+        // The others go on as any one of them does.
+        let any = call(calls.trailing_zeros());
+        if has_number {
+            shared.value = any;
+        }
+        if code == code::LD_W_ABS {
+            has_number = operand == DATA_NR;
+        }
+        if let Some(allows) = shared.step(one, any, architecture) {
+            return if allows { allowed | calls } else { allowed };
+        }
+    }
+    allowed
+}
+
+/// Returns those of `bits` whose index `is_wanted`.
+fn select(mut bits: u64, is_wanted: impl Fn(u32) -> bool) -> u64 {
+    let mut wanted = 0;
+    while bits != 0 {
+        let lowest = bits & bits.wrapping_neg();
+        if is_wanted(bits.trailing_zeros()) {
+            wanted |= lowest;
+        }
+        bits ^= lowest;
+    }
+    wanted
+}
+
+/// Returns the condition of a jump.
+fn holds(code: u16, value: u32, operand: u32) -> bool {
+    match code {
+        code::JEQ_K => value == operand,
+        code::JGE_K => value >= operand,
+        code::JGT_K => value > operand,
+        _ => value & operand != 0,
+    }
+}
+
+/// Emulates the instructions that do not depend on a system call's arguments.
+#[derive(Clone, Copy, Default)]
+struct Machine {
+    pc: usize,
+    value: u32,
+}
+
+impl Machine {
+    fn run(mut self, program: &[Instruction], call: u32, architecture: u32) -> bool {
+        // Jumps only go forward, so this terminates.
+        while let Some(one) = program.get(self.pc) {
+            if let Some(allows) = self.step(one, call, architecture) {
+                return allows;
+            }
+        }
+        false
+    }
+
+    /// Returns whether the call is always allowed, once that is known.
+    fn step(&mut self, one: &Instruction, call: u32, architecture: u32) -> Option<bool> {
+        let (code, operand) = (one.code.get(), one.k.get());
+        let skip = match code {
             code::LD_W_ABS => {
-                value = match operand {
+                self.value = match operand {
                     DATA_NR => call,
                     DATA_ARCHITECTURE => architecture,
-                    _ => return false,
+                    _ => return Some(false),
                 };
                 0
             }
-            code::RET_K => return operand == ALLOW,
+            code::RET_K => return Some(operand == ALLOW),
             code::JA => operand as usize,
-            code::JEQ_K => jump(value == operand),
-            code::JGE_K => jump(value >= operand),
-            code::JGT_K => jump(value > operand),
-            code::JSET_K => jump(value & operand != 0),
+            code::JEQ_K | code::JGE_K | code::JGT_K | code::JSET_K => {
+                usize::from(match holds(code, self.value, operand) {
+                    true => one.jump_true,
+                    false => one.jump_false,
+                })
+            }
             code::AND_K => {
-                value &= operand;
+                self.value &= operand;
                 0
             }
-            _ => return false,
+            _ => return Some(false),
         };
-        pc = pc.saturating_add(skip).saturating_add(1);
+        self.pc = self.pc.saturating_add(skip).saturating_add(1);
+        None
     }
-    false
 }

@@ -239,7 +239,27 @@ fn comparisons_are_those_of_the_kernel() {
     assert!(!seccomp::always_allows(&masked, 4, NATIVE));
 }
 
+/// Mostly those that the cache's emulation knows, with operands near the system calls' numbers.
+fn emulated() -> impl Strategy<Value = Instruction> {
+    let jump = prop::sample::select(&[EQUAL, EQUAL, EQUAL, 0x25, 0x35, 0x45][..]);
+    let operand = prop_oneof![9 => 0..200u32, 1 => Just(NATIVE), 1 => Just(0x4000_0000)];
+    prop_oneof![
+        4 => prop::sample::select(&[0, 0, 0, 4, 16][..]).prop_map(|offset| step(LOAD, 0, 0, offset)),
+        12 => (jump, 0..6u8, 0..2u8, operand).prop_map(|(code, yes, no, k)| step(code, yes, no, k)),
+        3 => prop::sample::select(&[ALLOW, ALLOW, KILL][..]).prop_map(|k| step(RETURN, 0, 0, k)),
+        1 => (prop::sample::select(&[0x05, 0x54, 0x04][..]), 0..8u32).prop_map(|(code, k)| step(code, 0, 0, k)),
+    ]
+}
+
 proptest! {
+    #[test]
+    fn many_calls_are_judged_like_each_alone(rest in prop::collection::vec(emulated(), 0..40), word in 0..3u32, calls: u64) {
+        let program = [vec![step(LOAD, 0, 0, 0)], rest, vec![step(RETURN, 0, 0, ALLOW)]].concat();
+        let allowed = (0..64).filter(|bit| seccomp::always_allows(&program, 64 * word + bit, NATIVE));
+        let expected = calls & allowed.map(|bit| 1 << bit).sum::<u64>();
+        prop_assert_eq!(seccomp::allowed_among(&program, 64 * word, calls, NATIVE), expected);
+    }
+
     #[test]
     fn any_program_is_judged(words in proptest::collection::vec(any::<(u16, u8, u8, u32)>(), 0..64), call: u32) {
         let mut program: Vec<_> = words.iter().map(|&(code, t, f, k)| step(code & 0xff, t, f, k)).collect();

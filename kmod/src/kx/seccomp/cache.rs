@@ -30,14 +30,16 @@ fn bitmap<const WORDS: usize>(
     parent: Option<&[usize; WORDS]>,
 ) -> [usize; WORDS] {
     let mut words = [0; WORDS];
-    for call in 0..calls {
+    for (index, word) in words.iter_mut().enumerate() {
+        let first = index.saturating_mul(WORD_BITS);
+        let beyond = first.saturating_add(WORD_BITS).saturating_sub(calls);
         // A call is always allowed only if each filter of the path always allows it.
-        let is_allowed = parent.is_none_or(|parent| has_bit(parent, call))
-            && (arch == seccomp::NATIVE && compat::UNFILTERED_CALLS.contains(&(call as u32))
-                || seccomp::allows_by_program(program, call as u32, arch));
-        if let Some(word) = words.get_mut(call / WORD_BITS).filter(|_| is_allowed) {
-            *word |= 1 << (call % WORD_BITS);
-        }
+        let inherited = parent.and_then(|parent| parent.get(index).copied());
+        let wanted = inherited.unwrap_or(usize::MAX) & usize::MAX.checked_shr(beyond as u32).unwrap_or(0);
+        let bit = |call: &u32| 1usize.checked_shl(call.wrapping_sub(first as u32)).unwrap_or(0);
+        let unfiltered = compat::UNFILTERED_CALLS.iter().filter(|_| arch == seccomp::NATIVE);
+        *word = (wanted & unfiltered.fold(0, |all, call| all | bit(call)))
+            | seccomp::allowed_among(program, first as u32, wanted as u64, arch) as usize;
     }
     words
 }
