@@ -122,7 +122,7 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
         )
         .guests(3),
         case("visitor_stays_visible: ps and pkill at home find the children of a script, on a third host too", "home_view.py visible").guests(3),
-        case("leases_are_recalled: a cached file opens without a request, and the next open sees each change at home", "home_leases.py changes"),
+        case("leases_are_recalled: a cached file or directory opens without a request, and the next open sees each change at home", "home_leases.py changes"),
         case("killed_visitor_frees_its_locks: also while its host is unreachable", "home_view.py killed"),
         case(
             "visitor_sees_its_home_node: its files, programs, services and processes, and its listeners are reached from there",

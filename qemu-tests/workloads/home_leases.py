@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""A visitor opens a cached file without asking its home node, and still sees each change by its next open."""
+"""A visitor opens a cached file or directory without asking its home node, and still sees each change by its next open."""
 
 import ctypes
 import os
@@ -18,6 +18,8 @@ PORT = 7049
 READER = """
 def read(path):
     try:
+        if not path.endswith("/file"):
+            return ",".join(sorted(os.listdir(path))) or "nothing"
         with open(path) as file:
             return file.read()
     except OSError as error:
@@ -50,11 +52,24 @@ CHANGES: dict[str, tuple[Callable[[Path], object], str]] = {
     "directory": (replace_directory, "new"),
     "closed": (lambda path: path.parent.chmod(0), "PermissionError"),
 }
+# Each with the directory that is listed, and what that has afterwards.
+ENTRY_CHANGES: dict[str, tuple[str, Callable[[Path], object], str]] = {
+    "create": ("current", lambda path: (path / "more").touch(), "file,more"),
+    "mkdir": ("empty", lambda path: (path / "more").mkdir(), "more"),
+    "remove": ("current", lambda path: (path / "file").unlink(), "nothing"),
+    "move-in": ("empty", lambda path: os.rename(path.with_name("next"), path / "next"), "next"),
+    "move-out": ("current", lambda path: os.rename(path / "file", path.with_name("moved")), "nothing"),
+    "rmdir": ("empty", os.rmdir, "FileNotFoundError"),
+    "rename-over": ("empty", lambda path: os.rename(path.with_name("next"), path), "file"),
+    "unreadable": ("current", lambda path: path.chmod(0o111), "PermissionError"),
+}
+BEFORE = {"current/file": "old", "current": "file", "empty": "nothing"}
 
 
 def changes() -> None:
     shutil.rmtree(TOP, ignore_errors=True)
-    for name in [*CHANGES, "own", "cut", "upgrade"]:
+    for name in [*CHANGES, *ENTRY_CHANGES, "own", "own-entry", "cut", "upgrade"]:
+        (TOP / name / "empty").mkdir(parents=True)
         for directory, text in (("current", "old"), ("next", "new")):
             (TOP / name / directory).mkdir(parents=True)
             (TOP / name / directory / "file").write_text(text)
@@ -73,12 +88,12 @@ def changes() -> None:
         link.sendall(f"{path}\n".encode())
         return answers.readline().strip()
 
-    def lease(name: str) -> Path:
-        path = TOP / name / "current/file"
+    def lease(name: str, part: str = "current/file") -> Path:
+        path = TOP / name / part
         assert libc.inotify_add_watch(opens.fileno(), bytes(path), IN_OPEN) > 0
 
         def is_read_without_home() -> bool:
-            assert read(path) == "old"
+            assert read(path) == BEFORE[part]
             return not opens.read(4096)
 
         wait_for(is_read_without_home, f"a lease of {path}")
@@ -86,6 +101,8 @@ def changes() -> None:
 
     path = lease("own")
     job(f"os.chmod('{path}', 0) or read('{path}')", "PermissionError")
+    path = lease("own-entry", "empty")
+    job(f"os.mkdir('{path}/more') or read('{path}')", "more")
 
     run(0, "tc qdisc replace dev eth0 root handle 1: prio bands 2 priomap" + " 1" * 16)
     try:
@@ -93,6 +110,10 @@ def changes() -> None:
         run(0, f"tc filter add dev eth0 parent 1: protocol ip u32 match ip sport {PORT} 0xffff flowid 1:1")
         for name, (change, expected) in CHANGES.items():
             path = lease(name)
+            change(path)
+            assert (found := read(path)) == expected, (name, found)
+        for name, (part, change, expected) in ENTRY_CHANGES.items():
+            path = lease(name, part)
             change(path)
             assert (found := read(path)) == expected, (name, found)
     finally:

@@ -125,7 +125,7 @@ pub(crate) struct Context {
     pub(crate) dentries: Vec<Dentry>,
     /// It does not apply in a directory with a default ACL.
     pub(crate) umask: u32,
-    /// Whether an open should bring the content of a small file.
+    /// Whether the client lacks the content that an open is for. That of a small file then comes with it.
     pub(crate) wants_content: bool,
     /// Whether an open is that of a frozen process, whose old copy still has the file open.
     pub(crate) is_restore: bool,

@@ -48,6 +48,11 @@ impl LeaseSet {
         self.request(lease::ADD, file.as_raw_fd())
     }
 
+    /// See [`lease::ADD_ENTRIES`].
+    pub fn add_entries(&self, directory: BorrowedFd<'_>) -> io::Result<()> {
+        self.request(lease::ADD_ENTRIES, directory.as_raw_fd())
+    }
+
     /// See [`lease::RENEW`].
     pub fn renew(&self) -> io::Result<()> {
         self.request(lease::RENEW, 0)

@@ -11,6 +11,8 @@ pub const KIND: u32 = 1;
 /// Adds the inode of the file descriptor in its argument. Fails with `ETXTBSY` if that is open for writing, and with `ENOSPC`
 /// if the set is full.
 pub const ADD: u32 = 0xe721;
+/// Like [`ADD`] for the entries of a directory: the set breaks when one is created, removed or renamed.
+pub const ADD_ENTRIES: u32 = 0xe724;
 /// Begins a new term. Fails with `ESTALE` if the set is broken.
 pub const RENEW: u32 = 0xe722;
 /// Makes changes by the process that created the set wait too.

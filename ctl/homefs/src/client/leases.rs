@@ -9,6 +9,7 @@ use crate::client::nodes::Side;
 use crate::client::state::Client;
 use crate::client::state::Lease;
 use crate::client::state::OpenFile;
+use crate::client::state::Pass;
 use crate::client::Caller;
 use crate::protocol::Dentry;
 use crate::protocol::Epoch;
@@ -29,6 +30,10 @@ const MARGIN: Duration = Duration::from_millis(100);
 /// A term also ends while this host is suspended.
 fn boottime() -> Option<Duration> {
     ClockId::CLOCK_BOOTTIME.now().ok().map(Duration::from)
+}
+
+fn is_directory(file: &OpenFile) -> bool {
+    file.read_only.is_some_and(|own| own.is_directory())
 }
 
 impl Client {
@@ -99,7 +104,8 @@ impl Client {
     /// Closes a read-only file at home, unless it is leased.
     pub(super) fn keep_or_close(&mut self, handle: Handle, file: OpenFile) {
         let lease = self.leases.granted.get(&handle);
-        let Some(number) = lease.map(|own| own.number).filter(|_| file.is_cached) else {
+        let is_reusable = file.is_cached || is_directory(&file);
+        let Some(number) = lease.map(|own| own.number).filter(|_| is_reusable) else {
             return self.give_up(handle);
         };
         if self.leases.closed.len() >= MAX_CLOSED {
@@ -129,7 +135,8 @@ impl Client {
             return None;
         }
         self.nodes.get_mut(id)?.handles.push(handle);
-        self.files.insert(handle, OpenFile { node: id, ..file });
+        let (node, pass) = (id, Pass::Unread);
+        self.files.insert(handle, OpenFile { node, pass, ..file });
         Some(handle)
     }
 
@@ -146,12 +153,12 @@ impl Client {
         let version = file.read_only.as_ref().map(stamp);
         let is_same = |request: &Request| matches!(request, Request::Open { flags, target: Target::Path(_), .. } if *flags == lease.flags);
         is_same(open)
-            && [node.cached.pages, node.cached.given] == [version; 2]
+            && (is_directory(file) || [node.cached.pages, node.cached.given] == [version; 2])
             && !self.retries.contains(caller.tid)
             && self
                 .dentries_of(caller.tid, open)
                 .iter()
-                .all(|one| lease.dentries.contains(one))
+                .all(|one| lease.dentries.binary_search(one).is_ok())
             && self
                 .credentials_for(caller, open)
                 .is_ok_and(|own| own == file.opener)

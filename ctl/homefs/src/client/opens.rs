@@ -5,6 +5,7 @@
 //! `ENODEV`: the two hosts would not see each other's stores.
 
 use crate::client::cached::stamp;
+use crate::client::cached::Listing;
 use crate::client::calls::creator;
 use crate::client::calls::reply_times;
 use crate::client::calls::sequel;
@@ -247,12 +248,11 @@ impl Requests {
             }
             let may_retry =
                 flags & libc::O_ACCMODE != libc::O_WRONLY && !client.retries.contains(caller.tid);
-            let has_pages = client
-                .nodes
-                .get(node.0)
-                .is_some_and(|node| node.cached.pages.is_some());
+            let has_content = client.nodes.get(node.0).is_some_and(|node| {
+                node.cached.pages.is_some() || matches!(node.cached.listing, Listing::Known(_))
+            });
             let context = Context {
-                wants_content: open.only_reads() && !has_pages && client.origin.is_some(),
+                wants_content: open.only_reads() && !has_content && client.origin.is_some(),
                 is_restore: client.origin.is_none(),
                 ..Context::default()
             };

@@ -135,6 +135,7 @@ pub(super) enum Pass {
 pub(super) struct Lease {
     pub(super) number: NodeNumber,
     pub(super) flags: i32,
+    /// Sorted.
     pub(super) dentries: Vec<Dentry>,
 }
 

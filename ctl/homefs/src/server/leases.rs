@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Lets a client use a read-only open file again, for a later `open` by the same path.
+//! Lets a client use a read-only open file or directory again, for a later `open` by the same path.
 //!
-//! The file and the directories of its path are in a [`LeaseSet`] before the open is checked. A change to any of them recalls
+//! It, its entries and the directories of its path are in a [`LeaseSet`] before the open is checked. A change to any of them recalls
 //! all leases, and its system call waits until the client has returned them or their term has ended.
 //!
 //! Until that call returns, a client may still open the old file. Each client with a lease can add such a wait, also to another
@@ -43,6 +43,8 @@ struct Granted {
     mounts: File,
     epoch: Epoch,
     nodes: HashSet<NodeNumber>,
+    /// Those of them that may be opened again.
+    leased: HashSet<NodeNumber>,
     /// No term has begun later.
     renewed_at: Instant,
     is_recalled: bool,
@@ -64,6 +66,22 @@ pub(super) struct Leases {
 
 fn since_1970() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// Returns the type of a local file, unless it has just changed, and so is likely to change again.
+fn calm_type(path: &File) -> io::Result<Option<u32>> {
+    let own = paths::stat(path)?;
+    let age = (since_1970().as_secs() as i64).saturating_sub(own.times[2].0);
+    let is_calm = age.unsigned_abs() > LeaseSet::TERM.as_secs();
+    Ok((is_calm && !file::may_be_shared(path.as_fd())).then_some(own.mode & libc::S_IFMT))
+}
+
+fn is_empty(path: &File) -> io::Result<bool> {
+    let directory = credentials::as_root(|| paths::reopen(path, libc::O_DIRECTORY))?;
+    let entries = file::entries(directory.as_fd(), 0)?;
+    Ok(entries
+        .iter()
+        .all(|(.., name)| name == b"." || name == b".."))
 }
 
 impl Leases {
@@ -103,21 +121,14 @@ impl Leases {
         if all.iter().any(is_remote) || self.granted.as_ref().is_some_and(|own| own.is_recalled) {
             return Ok(false);
         }
-        if self
-            .granted
-            .as_ref()
-            .is_none_or(|own| !own.nodes.contains(&file))
-        {
+        let is_known = |own: &Granted| own.leased.contains(&file);
+        let mut directory = None;
+        if !self.granted.as_ref().is_some_and(is_known) {
             let path = nodes.open(file)?;
-            let own = paths::stat(&path)?;
-            // One that has just changed is likely to change again.
-            let age = (since_1970().as_secs() as i64).saturating_sub(own.times[2].0);
-            let is_calm = age.unsigned_abs() > LeaseSet::TERM.as_secs();
-            if own.mode & libc::S_IFMT != libc::S_IFREG
-                || !is_calm
-                || file::may_be_shared(path.as_fd())
-            {
-                return Ok(false);
+            match calm_type(&path)? {
+                Some(libc::S_IFREG) => {}
+                Some(libc::S_IFDIR) => directory = Some(path),
+                _ => return Ok(false),
             }
         }
         let Some(granted) = self.begin()? else {
@@ -132,6 +143,20 @@ impl Leases {
                 granted.nodes.insert(number);
             }
         }
+        if let Some(directory) = directory {
+            granted.set.add_entries(directory.as_fd())?;
+            // Only its parent has an event for its removal (`fsnotify_rmdir()`, include/linux/fsnotify.h).
+            if is_empty(&directory)? {
+                let parent = dentries.iter().find(|(.., child)| *child == file);
+                match parent.map(|(parent, ..)| nodes.open(*parent)).transpose()? {
+                    Some(parent) if calm_type(&parent)?.is_some() => {
+                        granted.set.add_entries(parent.as_fd())?
+                    }
+                    _ => return Ok(false),
+                }
+            }
+        }
+        granted.leased.insert(file);
         Ok(true)
     }
 
@@ -143,6 +168,7 @@ impl Leases {
                 mounts,
                 epoch: since_1970().as_nanos() as Epoch,
                 nodes: HashSet::new(),
+                leased: HashSet::new(),
                 renewed_at: Instant::now(),
                 is_recalled: false,
             });

@@ -210,9 +210,11 @@ impl Tracker {
                 ..
             } => {
                 // A program that stayed open after its end could not be overwritten.
-                let is_plain =
-                    request.only_reads() && flags & (libc::O_DIRECTORY | OPEN_FOR_EXEC) == 0;
+                let is_plain = request.only_reads() && flags & OPEN_FOR_EXEC == 0;
+                // Most directories are listed once, and their changes should not wait for that.
+                let is_first_listing = flags & libc::O_DIRECTORY != 0 && context.wants_content;
                 is_plain
+                    && !is_first_listing
                     && place.path.is_empty()
                     && self
                         .leases

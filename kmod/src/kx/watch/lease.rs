@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The lease set of a file server ([`pmig_wire::lease`]): an fsnotify group behind a file.
+//! The lease set of a file server ([`pmig_wire::lease`]): fsnotify groups behind a file.
 //!
 //! A lease of `fcntl` would fail an `open` with `O_NONBLOCK`, and ignores renames, unlinks and directories.
 //!
@@ -38,6 +38,7 @@ const NSEC_PER_MSEC: i64 = 1_000_000;
 /// An unlink is reported as a new link count (`fsnotify_link_count()`, include/linux/fsnotify.h).
 const OF_ANY: u32 = sys::FS_ATTRIB | sys::FS_MOVE_SELF;
 const OF_REGULAR: u32 = OF_ANY | sys::FS_OPEN | sys::FS_MODIFY;
+const OF_ENTRIES: u32 = sys::FS_CREATE | sys::FS_DELETE | sys::FS_MOVED_FROM | sys::FS_MOVED_TO;
 
 struct State {
     /// In `CLOCK_MONOTONIC`.
@@ -169,6 +170,13 @@ unsafe impl Send for GroupRef {}
 // SAFETY: As above.
 unsafe impl Sync for GroupRef {}
 
+impl GroupRef {
+    fn new() -> Result<Self> {
+        // SAFETY: The operations are static, and the file or a mark pins the module for as long as the group lives.
+        from_err_ptr(unsafe { sys::fsnotify_alloc_group(NOTIFY_OPERATIONS, 0) }).map(Self)
+    }
+}
+
 impl Drop for GroupRef {
     fn drop(&mut self) {
         // SAFETY: Gives back the reference of `fsnotify_alloc_group`. Each mark has its own.
@@ -181,17 +189,24 @@ struct LeaseSet {
     #[pin]
     marks: Mutex<KVVec<MarkRef>>,
     group: GroupRef,
+    /// A group has one mark for an inode, and a directory may be added before its entries are.
+    entries_group: GroupRef,
     term: Arc<Term>,
 }
 
 impl LeaseSet {
     fn add(&self, file: &FileRef) -> Result {
-        let inode = file.raw_inode().as_ptr();
         let is_regular = file.file_type() == bindings::S_IFREG;
         // SAFETY: The file keeps its inode.
-        if is_regular && unsafe { sys::pmig_inode_is_open_for_write(inode) } {
+        if is_regular && unsafe { sys::pmig_inode_is_open_for_write(file.raw_inode().as_ptr()) } {
             return Err(ETXTBSY);
         }
+        let mask = if is_regular { OF_REGULAR } else { OF_ANY };
+        self.mark(file, &self.group, mask)
+    }
+
+    fn mark(&self, file: &FileRef, group: &GroupRef, mask: u32) -> Result {
+        let inode = file.raw_inode().as_ptr();
         let mut marks = self.marks.lock();
         if marks.len() >= MAX_MARKS {
             return Err(ENOSPC);
@@ -201,10 +216,10 @@ impl LeaseSet {
             term: self.term.clone(),
         };
         let raw = KBox::into_raw(KBox::new(mark, GFP_KERNEL)?).cast::<sys::fsnotify_mark>();
-        // SAFETY: `raw` is the first field of a new allocation, which `free_mark` frees. The set keeps the group.
+        // SAFETY: `raw` is the first field of a new allocation, which `free_mark` frees. `group` is a reference.
         let mark = unsafe {
-            sys::fsnotify_init_mark(raw, self.group.0);
-            (*raw).mask = if is_regular { OF_REGULAR } else { OF_ANY };
+            sys::fsnotify_init_mark(raw, group.0);
+            (*raw).mask = mask;
             MarkRef(raw)
         };
         // SAFETY: The mark is initialized, and the file keeps its inode.
@@ -217,8 +232,10 @@ impl LeaseSet {
     }
 
     fn request(&self, number: u32, argument: ffi::c_ulong) -> Result {
+        let file = || FileRef::of_caller(u32::try_from(argument)?);
         match number {
-            lease::ADD => self.add(&FileRef::of_caller(u32::try_from(argument)?)?),
+            lease::ADD => self.add(&file()?),
+            lease::ADD_ENTRIES => self.mark(&file()?, &self.entries_group, OF_ENTRIES),
             lease::RENEW => self.term.renew(),
             lease::DISOWN => {
                 self.term.state.lock().is_disowned = true;
@@ -265,13 +282,11 @@ pub(crate) fn open() -> Result<FileRef> {
         _module: module,
     });
     let term = Arc::pin_init(term, GFP_KERNEL)?;
-    // SAFETY: The operations are static, and the file or a mark pins the module for as long as the group lives.
-    let group = GroupRef(from_err_ptr(unsafe {
-        sys::fsnotify_alloc_group(NOTIFY_OPERATIONS, 0)
-    })?);
+    let (group, entries_group) = (GroupRef::new()?, GroupRef::new()?);
     let set = pin_init!(LeaseSet {
         marks <- new_mutex!(KVVec::new()),
         group,
+        entries_group,
         term,
     });
     let set: Pin<KBox<LeaseSet>> = KBox::pin_init(set, GFP_KERNEL)?;
@@ -287,7 +302,7 @@ pub(crate) fn drain() {
 
 /// # Safety
 ///
-/// `mark` must be a live mark that [`LeaseSet::add`] has created, and `inode` null or valid.
+/// `mark` must be a live mark that [`LeaseSet::mark`] has created, and `inode` null or valid.
 unsafe extern "C" fn handle_event(
     mark: *mut sys::fsnotify_mark,
     mask: u32,
@@ -308,9 +323,9 @@ unsafe extern "C" fn handle_event(
 
 /// # Safety
 ///
-/// `mark` must be a mark that [`LeaseSet::add`] has created, and is not used again.
+/// `mark` must be a mark that [`LeaseSet::mark`] has created, and is not used again.
 unsafe extern "C" fn free_mark(mark: *mut sys::fsnotify_mark) {
-    // SAFETY: It is the first field of the box that `add` has given up.
+    // SAFETY: It is the first field of the box that `LeaseSet::mark` has given up.
     drop(unsafe { KBox::from_raw(mark.cast::<Mark>()) });
 }
 

@@ -483,7 +483,10 @@ impl Session {
                 leases.check();
             }
             let status = answer.as_ref().and_then(|(outcome, _)| outcome.status());
-            let is_calm = status.is_some_and(|own| own.is_exclusive && !own.has_writer);
+            let is_calm = status.is_some_and(|own| match own.attributes.is_directory() {
+                true => own.is_watched,
+                false => own.is_exclusive && !own.has_writer,
+            });
             if let Some(epoch) = (is_covered && is_calm).then(|| leases.grant()).flatten() {
                 let outcome = Outcome::Leased(epoch, call.context.dentries);
                 protocol::send(&mut self.stream, call.id, &outcome, &[]);
