@@ -16,10 +16,13 @@ pub mod process_tree;
 pub mod stored_process;
 pub mod unit_name;
 
-pub mod process;
 pub mod report;
 pub mod symlinks;
 pub mod view;
+
+mod cgroup_tree;
+
+pub mod process;
 
 // These import each other.
 pub mod surroundings;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads process facts from `/proc`, to select processes and to recognize those that must never be migrated.
 
+use crate::cgroup_tree;
+pub use crate::cgroup_tree::CGROUPS;
 use crate::found::Found;
 use crate::process_tree;
 use crate::unit_name;
@@ -15,6 +17,7 @@ use pmig_sys::procfs::names;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
+use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -234,9 +237,6 @@ pub fn own_pid_of(pid: u32) -> io::Result<u32> {
     Ok(status.namespace_pids().pop().unwrap_or(0))
 }
 
-/// Mount point of the cgroup hierarchy.
-pub const CGROUPS: &str = "/sys/fs/cgroup";
-
 /// Returns the cgroup directory of a process.
 pub fn cgroup_directory(pid: u32) -> io::Result<PathBuf> {
     let cgroup = cgroup_of(pid)?;
@@ -257,6 +257,26 @@ pub fn is_removed(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|own| gone.contains(&own))
 }
 
+/// Returns whether the cgroup at `path` belongs to the unit `name`.
+fn is_of_unit(path: &str, name: &str) -> bool {
+    path.split('/').any(|part| part == name)
+        || unit_name::user_service(path).is_some_and(|(service, _)| service == name)
+}
+
+/// Returns the processes whose cgroup `is_wanted`, each with that, by ascending PID.
+pub fn in_cgroups(is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<(u32, String)>> {
+    let pids = match cgroup_tree::members(&is_wanted)? {
+        Some(all) => BTreeSet::from_iter(all.concat()),
+        None => tasks::processes()?.collect::<io::Result<_>>()?,
+    };
+    let mut all = Vec::new();
+    for pid in pids {
+        let path = cgroup_of(pid).unless_unreadable()?;
+        all.extend(path.filter(|path| is_wanted(path)).map(|path| (pid, path)));
+    }
+    Ok(all)
+}
+
 /// Returns whether the process `pid` is in the session, cgroup or unit that `target` names.
 fn is_selected(target: &Target, pid: u32) -> io::Result<bool> {
     let own_cgroup = || {
@@ -269,10 +289,7 @@ fn is_selected(target: &Target, pid: u32) -> io::Result<bool> {
             stat.and_then(|stat| stat.session()) == Some(*session)
         }
         Target::Cgroup(path) => own_cgroup()?.is_some_and(|own| process_tree::is_below(&own, path)),
-        Target::Unit(name) => own_cgroup()?.is_some_and(|cgroup| {
-            cgroup.split('/').any(|part| part == name)
-                || unit_name::user_service(&cgroup).is_some_and(|(service, _)| service == *name)
-        }),
+        Target::Unit(name) => own_cgroup()?.is_some_and(|own| is_of_unit(&own, name)),
         Target::Process(_) | Target::Container(_) => false,
     })
 }
@@ -337,6 +354,10 @@ pub fn narrowed(target: &Target) -> io::Result<Target> {
 pub fn selected(target: &Target) -> io::Result<Vec<u32>> {
     let members = match target {
         Target::Cgroup(path) => members_of_leaf(path)?,
+        Target::Unit(name) => {
+            let all = cgroup_tree::members(|path| is_of_unit(path, name))?;
+            all.filter(|all| all.len() <= 1).map(|all| all.concat())
+        }
         _ => None,
     };
     let mut all = Vec::new();

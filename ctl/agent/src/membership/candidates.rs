@@ -3,13 +3,11 @@
 
 use crate::plumbing;
 use pmig_discovery::surroundings::Inhabitants;
-use pmig_host::process::cgroup_of;
+use pmig_host::process::in_cgroups;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Target;
 use pmig_runtime::systemd::service;
-use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs::tasks;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -46,14 +44,9 @@ pub fn workload_cgroup(cgroup: &str) -> Option<&str> {
 
 pub(super) fn all() -> io::Result<Vec<Candidate>> {
     let mut processes = Vec::new();
-    for pid in tasks::processes()? {
-        // Those of a host with many are mostly its users' and the kernel's.
-        let (pid, cgroup) = pid.and_then(|pid| Ok((pid, cgroup_of(pid).unless_unreadable()?)))?;
-        if cgroup.as_deref().and_then(workload_cgroup).is_some() {
-            processes.extend(ProcessFacts::read(pid)?);
-        }
+    for (pid, _) in in_cgroups(|cgroup| workload_cgroup(cgroup).is_some())? {
+        processes.extend(ProcessFacts::read(pid)?);
     }
-    processes.sort_by_key(|process| process.pid);
     let mut candidates = among(&processes, &OwnProcess::read()?);
     candidates.retain(|candidate| match &candidate.target {
         Target::Unit(unit) => service::is_managed() && plumbing::role(unit).is_none(),

@@ -21,8 +21,6 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
-use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs::tasks;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -37,18 +35,11 @@ const UNIT_DIRECTORIES: [&str; 3] = [
 
 /// Returns the system services that have a process.
 pub(super) fn running() -> io::Result<BTreeSet<String>> {
-    let mut names = BTreeSet::new();
-    for pid in tasks::processes()? {
-        let cgroup = process::cgroup_of(pid?).unless_unreadable()?;
-        let cgroup = cgroup.filter(|cgroup| cgroup.starts_with("/system.slice/"));
-        names.extend(
-            cgroup
-                .as_deref()
-                .and_then(service::name_of)
-                .map(String::from),
-        );
-    }
-    Ok(names)
+    let all = process::in_cgroups(|cgroup| cgroup.starts_with("/system.slice/"))?;
+    let names = all
+        .iter()
+        .filter_map(|(_, cgroup)| service::name_of(cgroup));
+    Ok(names.map(String::from).collect())
 }
 
 /// Returns the services that another unit is made to pull in.

@@ -108,11 +108,17 @@ fn users_outside(unit: &str) -> io::Result<HashSet<u32>> {
     let mut users = HashSet::new();
     for pid in procfs::tasks::processes()? {
         let pid = pid?;
+        let task = fs::metadata(procfs::path::task(pid)).unless_unreadable()?;
+        let Some(uid) = task
+            .map(|task| task.uid())
+            .filter(|uid| !users.contains(uid))
+        else {
+            continue;
+        };
         let cgroups = procfs::cgroup::read(pid).unless_unreadable()?;
         let cgroup = cgroups.and_then(|cgroups| procfs::cgroup::path_in(&cgroups, ""));
         if cgroup.is_some_and(|cgroup| cgroup.split('/').all(|name| name != unit)) {
-            let task = fs::metadata(procfs::path::task(pid)).unless_unreadable()?;
-            users.extend(task.map(|task| task.uid()));
+            users.insert(uid);
         }
     }
     Ok(users)
