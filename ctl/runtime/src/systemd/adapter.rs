@@ -25,6 +25,7 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::obstacles;
 use crate::systemd::restore;
+use crate::systemd::restore::Placeholder;
 use crate::systemd::restore::StandbyService;
 use crate::systemd::service;
 use crate::systemd::service::LAUNCHER;
@@ -38,6 +39,8 @@ use pmig_proto::FailureCode;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Instant;
 
@@ -224,6 +227,7 @@ impl Runtime for Systemd {
                         "the service would not have its own settings: {error}"
                     ));
                 }
+                entries.units.placeholder.take().inspect(Placeholder::kill);
             }
             (Event::Thawed, _) => {
                 let service = service_of(entries).map(str::to_owned);
@@ -268,7 +272,9 @@ impl Runtime for Systemd {
         // The last agent may have died between the commit and its reload.
         let departing = parked.clone().filter_map(|(log, _)| log.departs.as_ref());
         for manager in BTreeSet::from_iter(departing.map(|(name, _)| Manager::of(name))) {
-            UnitChanges::default().apply_early(manager);
+            if let Err(error) = UnitChanges::default().apply(manager) {
+                tracing::error!(%error, "systemd does not know that a service has left");
+            }
         }
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
@@ -283,10 +289,14 @@ fn stop_launcher(name: &str, main: u32) {
 }
 
 /// What systemd has been told about the drop-ins of a migration. The default knows nothing, as after the crash of an agent.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct UnitChanges {
     changed_at: Option<Instant>,
-    is_applied: bool,
+    /// The result of the attempt to apply them, which another thread may be making.
+    applied: Arc<OnceLock<Result<(), String>>>,
+    has_begun: bool,
+    /// What is killed once they apply.
+    placeholder: Option<Placeholder>,
     /// Spares the kill a query, which would wait for the end of the reload.
     lacks_triggers: bool,
     /// See [`pmig_host::workload::Workload::is_in_place`].
@@ -295,30 +305,49 @@ pub struct UnitChanges {
 
 impl UnitChanges {
     fn note(&mut self) {
-        (self.changed_at, self.is_applied) = (Some(Instant::now()), false);
+        (self.changed_at, self.applied) = (Some(Instant::now()), Arc::default());
+        self.has_begun = false;
     }
 
     /// Returns when the changes decide what an exit causes. After a failure, the next call tries again.
     fn apply(&mut self, manager: Manager) -> io::Result<()> {
-        if self.is_applied {
-            return Ok(());
+        if std::mem::take(&mut self.has_begun) {
+            // It has logged a failure.
+            let _ = self.attempt(manager);
         }
-        let reload = manager.reload_after(self.changed_at.take().unwrap_or_else(Instant::now))?;
-        reload.wait_for_start()?;
-        self.is_applied = true;
-        // The others of a group share it for as long as it is held. Without the thread, they send their own.
-        let _ = thread::Builder::new().spawn(move || {
-            reload
-                .wait()
-                .inspect_err(|error| tracing::error!(%error, "systemd has not reloaded"))
-        });
-        Ok(())
+        if self.applied.get().is_some_and(Result::is_err) {
+            self.note();
+        }
+        self.attempt(manager).map_err(io::Error::other)
     }
 
-    /// Like [`Self::apply`], for a departure. The kill tries again, and reports a failure.
+    fn attempt(&self, manager: Manager) -> Result<(), String> {
+        let reload = || {
+            let reload = manager.reload_after(self.changed_at.unwrap_or_else(Instant::now))?;
+            reload.wait_for_start()?;
+            // The others of a group share it for as long as it is held. Without the thread, they send their own.
+            let _ = thread::Builder::new().spawn(move || {
+                reload
+                    .wait()
+                    .inspect_err(|error| tracing::error!(%error, "systemd has not reloaded"))
+            });
+            io::Result::Ok(())
+        };
+        let attempt = || reload().map_err(|error| error.to_string());
+        self.applied.get_or_init(attempt).clone()
+    }
+
+    /// Begins to apply them for a departure, whose pause does not wait for that. The kill does, and reports a failure.
     fn apply_early(&mut self, manager: Manager) {
-        if let Err(error) = self.apply(manager) {
-            tracing::error!(%error, "systemd does not know that a service has left");
+        self.has_begun = true;
+        let changes = self.clone();
+        let apply = move || {
+            if let Err(error) = changes.attempt(manager) {
+                tracing::error!(error, "systemd does not know that a service has left");
+            }
+        };
+        if thread::Builder::new().spawn(apply.clone()).is_err() {
+            apply();
         }
     }
 }
@@ -336,7 +365,8 @@ fn service_of(entries: &Entries) -> Option<&str> {
 fn restore_own_settings(entries: &mut Entries) {
     let restored = match (&entries.service, &entries.departs) {
         (Some((_, LAUNCHER)), _) | (None, None) => return,
-        (Some((name, main)), _) => restore::take_over_frozen(name, *main),
+        (Some((name, main)), _) => restore::take_over_frozen(name, *main)
+            .map(|placeholder| entries.units.placeholder = placeholder),
         (None, Some((name, _))) => DropIn::of(name).withdraw(),
     };
     if let Err(error) = restored {
@@ -358,6 +388,10 @@ fn before_kill(entries: &mut Entries) -> io::Result<()> {
     let Some((name, main)) = &entries.departs else {
         return Ok(());
     };
+    // Its own `KillMode=` may spare that.
+    if has_arrived {
+        Placeholder::of(name).inspect(Placeholder::kill);
+    }
     if DropIn::of(name).is_absent() {
         DropIn::of(name).store(&departure::settings(name, *main)?)?;
         entries.units.note();
@@ -379,7 +413,10 @@ impl Guard for Option<ServiceDeparture> {
     }
 
     fn before_freeze(&mut self) -> io::Result<()> {
-        with_one_connection(|| self.iter().try_for_each(ServiceDeparture::pause_watchdog))
+        with_one_connection(|| {
+            self.iter_mut()
+                .try_for_each(ServiceDeparture::before_freeze)
+        })
     }
 
     fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
@@ -392,10 +429,8 @@ impl Guard for Option<ServiceDeparture> {
             )));
         }
         if let Some(departure) = self {
-            entries.units.lacks_triggers = !with_one_connection(|| {
-                departure.require_undisturbed()?;
-                departure.has_triggers()
-            })?;
+            with_one_connection(|| departure.require_undisturbed())?;
+            entries.units.lacks_triggers = departure.lacks_triggers;
         }
         entries.units.is_in_place = job.workload.is_some_and(|workload| workload.is_in_place);
         entries.departs = self.take().map(ServiceDeparture::release).transpose()?;

@@ -18,15 +18,20 @@ use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 use nix::sys::socket::UnixAddr;
 use pmig_sys::deadline::Deadline;
+use pmig_sys::sync::lock;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use std::collections::HashMap;
+use std::fmt;
 use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::PoisonError;
 use std::time::Duration;
 use zbus::message;
 use zbus::wire::serialized::Context;
@@ -81,14 +86,53 @@ pub(super) fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> 
     Ok(value)
 }
 
-/// An authenticated connection. It survives `daemon-reload`.
-#[derive(Debug)]
-pub(super) struct Connection {
-    stream: UnixStream,
-    deadline: Deadline,
+/// What has been read, for the threads that wait for it.
+#[derive(Default)]
+struct Inbox {
+    /// Whether a thread reads the next message.
+    has_reader: bool,
+    /// Why nothing more can be read or written.
+    error: Option<(io::ErrorKind, String)>,
+    /// By the serial of the call.
+    replies: HashMap<u32, Received>,
     /// The results of the jobs that have finished, by object path. A private connection gets every signal without
     /// subscribing (`bus_foreach_bus()`, src/core/dbus.c).
     finished_jobs: HashMap<OwnedObjectPath, String>,
+    has_begun_reload: bool,
+}
+
+impl Inbox {
+    fn add(&mut self, received: Received) -> io::Result<()> {
+        if let Some(serial) = received.field(REPLY_SERIAL) {
+            let serial = u32::try_from(serial).map_err(io::Error::other)?;
+            self.replies.insert(serial, received);
+        } else if received.is("JobRemoved") {
+            let (_id, job, _unit, result): (u32, OwnedObjectPath, String, String) =
+                decode(&received.body)?;
+            self.finished_jobs.insert(job, result);
+        } else if received.is("Reloading") {
+            self.has_begun_reload |= decode::<bool>(&received.body)?;
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, error: &io::Error) {
+        self.error.get_or_insert((error.kind(), error.to_string()));
+    }
+}
+
+/// An authenticated connection, which threads may share. It survives `daemon-reload`.
+pub(super) struct Connection {
+    stream: UnixStream,
+    writing: Mutex<()>,
+    inbox: Mutex<Inbox>,
+    changed: Condvar,
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.stream.fmt(to)
+    }
 }
 
 impl Connection {
@@ -108,47 +152,28 @@ impl Connection {
         if socket::getsockopt(&stream, PeerCredentials)?.uid() != uid {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        let mut connection = Self::new(stream);
-        connection.authenticate(uid)?;
-        Ok(connection)
+        authenticate(&stream, uid)?;
+        Ok(Self::new(stream))
     }
 
     fn new(stream: UnixStream) -> Self {
         Self {
             stream,
-            deadline: Deadline::after(TIMEOUT),
-            finished_jobs: HashMap::new(),
+            writing: Mutex::default(),
+            inbox: Mutex::default(),
+            changed: Condvar::new(),
         }
     }
 
-    /// Returns whether the manager has not hung up.
+    /// Returns whether it has not failed, and the manager has not hung up.
     pub(super) fn is_open(&self) -> bool {
         let mut entries = [PollFd::new(self.stream.as_fd(), PollFlags::empty())];
-        poll(&mut entries, PollTimeout::ZERO) == Ok(0)
-    }
-
-    fn authenticate(&mut self, uid: u32) -> io::Result<()> {
-        // The decimal digits of the UID, hex-encoded.
-        let identity: String = uid
-            .to_string()
-            .chars()
-            .flat_map(|digit| ['3', digit])
-            .collect();
-        // One write, as in sd-bus: the server then reads `BEGIN` apart from the first message.
-        let request = format!("\0AUTH EXTERNAL {identity}\r\nBEGIN\r\n");
-        self.stream.write_all(request.as_bytes())?;
-        let mut reply = [0; AUTH_REPLY_LENGTH];
-        let (status, guid) = reply.split_at_mut(3);
-        self.read_exact(status)?;
-        match &*status == b"OK " {
-            true => self.read_exact(guid),
-            false => Err(io::ErrorKind::PermissionDenied.into()),
-        }
+        lock(&self.inbox).error.is_none() && poll(&mut entries, PollTimeout::ZERO) == Ok(0)
     }
 
     /// Calls a method and returns the body of its reply.
     fn exchange(
-        &mut self,
+        &self,
         method: (&str, &str, &str),
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<Vec<u8>> {
@@ -158,7 +183,7 @@ impl Connection {
 
     /// Sends a method call, and returns its serial.
     pub(super) fn send(
-        &mut self,
+        &self,
         (path, interface, method): (&str, &str, &str),
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<u32> {
@@ -167,50 +192,64 @@ impl Connection {
             .interface(interface)
             .build(arguments)
             .map_err(io::Error::other)?;
-        self.stream.write_all(call.data().bytes())?;
+        let _turn = lock(&self.writing);
+        let written = (&self.stream).write_all(call.data().bytes());
+        written.inspect_err(|error| lock(&self.inbox).fail(error))?;
         Ok(call.primary_header().serial_num().get())
     }
 
     /// Waits for the reply to a call, and returns its body.
-    pub(super) fn reply(&mut self, serial: u32) -> io::Result<Vec<u8>> {
-        self.reply_unless(serial, |_| false)
-            .map(Option::unwrap_or_default)
+    pub(super) fn reply(&self, serial: u32) -> io::Result<Vec<u8>> {
+        let reply = self.wait(TIMEOUT, |inbox| inbox.replies.remove(&serial))?;
+        match reply.kind == message::Type::MethodReturn as u8 {
+            true => Ok(reply.body),
+            false => Err(io::Error::other(decode::<String>(&reply.body)?)),
+        }
     }
 
-    /// Waits until the manager reloads, or else has replied to the call `serial`. Returns whether the reply is still to come.
-    pub(super) fn await_reloading(&mut self, serial: u32) -> io::Result<bool> {
-        let is_reloading = |signal: &Received| {
-            signal.is("Reloading") && decode(&signal.body).is_ok_and(|is_active| is_active)
-        };
-        Ok(self.reply_unless(serial, is_reloading)?.is_none())
+    /// Waits until the manager has begun a reload since this connection was opened, or else has replied to the call `serial`.
+    /// Returns whether the reply is still to come.
+    pub(super) fn await_reloading(&self, serial: u32) -> io::Result<bool> {
+        let has_begun = self.wait(TIMEOUT, |inbox| {
+            (inbox.has_begun_reload || inbox.replies.contains_key(&serial))
+                .then(|| std::mem::take(&mut inbox.has_begun_reload))
+        })?;
+        match has_begun {
+            true => Ok(true),
+            false => self.reply(serial).map(|_| false),
+        }
     }
 
-    /// Like [`Self::reply`], but returns `None` at an earlier message that `ends` the wait.
-    fn reply_unless(
-        &mut self,
-        serial: u32,
-        ends: fn(&Received) -> bool,
-    ) -> io::Result<Option<Vec<u8>>> {
-        let serial = OwnedVariant::from(serial);
-        self.deadline = Deadline::after(TIMEOUT);
+    /// Waits at most `limit` until `take` finds something. One of the waiting threads reads for all.
+    fn wait<T>(&self, limit: Duration, take: impl Fn(&mut Inbox) -> Option<T>) -> io::Result<T> {
+        let (deadline, mut inbox) = (Deadline::after(limit), lock(&self.inbox));
         loop {
-            let reply = self.receive()?;
-            if ends(&reply) {
-                return Ok(None);
-            }
-            if reply.field(REPLY_SERIAL) != Some(&serial) {
+            if let Some(found) = take(&mut inbox) {
+                return Ok(found);
+            } else if let Some((kind, text)) = &inbox.error {
+                return Err(io::Error::new(*kind, text.clone()));
+            } else if deadline.has_passed() {
+                return Err(io::ErrorKind::TimedOut.into());
+            } else if inbox.has_reader {
+                let woken = self.changed.wait_timeout(inbox, deadline.left());
+                inbox = woken.unwrap_or_else(PoisonError::into_inner).0;
                 continue;
             }
-            return match reply.kind == message::Type::MethodReturn as u8 {
-                true => Ok(Some(reply.body)),
-                false => Err(io::Error::other(decode::<String>(&reply.body)?)),
-            };
+            inbox.has_reader = true;
+            drop(inbox);
+            let received = receive(&self.stream, deadline);
+            inbox = lock(&self.inbox);
+            inbox.has_reader = false;
+            if let Err(error) = received.and_then(|own| own.map_or(Ok(()), |own| inbox.add(own))) {
+                inbox.fail(&error);
+            }
+            self.changed.notify_all();
         }
     }
 
     /// Calls a method of `org.freedesktop.systemd1.Manager` and returns the body of its reply.
     pub(super) fn call_manager(
-        &mut self,
+        &self,
         method: &str,
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<Vec<u8>> {
@@ -219,28 +258,24 @@ impl Connection {
 
     /// Calls a method of the manager that queues a job, and returns the job's result once it has finished.
     pub(super) fn run_job(
-        &mut self,
+        &self,
         method: &str,
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<String> {
         let job: OwnedObjectPath = decode(&self.call_manager(method, arguments)?)?;
-        loop {
-            if let Some(result) = self.finished_jobs.remove(&job) {
-                return Ok(result);
-            }
-            self.receive()?;
-        }
+        // Another thread's call may have been merged into the same job.
+        self.wait(TIMEOUT, |inbox| inbox.finished_jobs.get(&job).cloned())
     }
 
     /// Returns the properties of all interfaces of the object at `path`.
-    pub(super) fn properties(&mut self, path: &str) -> io::Result<HashMap<String, OwnedVariant>> {
+    pub(super) fn properties(&self, path: &str) -> io::Result<HashMap<String, OwnedVariant>> {
         let method = (path, "org.freedesktop.DBus.Properties", "GetAll");
         decode(&self.exchange(method, &"")?)
     }
 
     /// Returns one property of the object at `path`.
     pub(super) fn property(
-        &mut self,
+        &self,
         path: &str,
         interface: &str,
         name: &str,
@@ -251,32 +286,61 @@ impl Connection {
             &(format!("org.freedesktop.systemd1.{interface}"), name),
         )?)
     }
+}
 
-    fn receive(&mut self) -> io::Result<Received> {
-        let mut bytes = vec![0; FIXED_HEADER_SIZE];
-        self.read_exact(&mut bytes)?;
-        let (order, kind, _, _, body_length, _, fields_length): Header<u32> = decode(&bytes)?;
-        let body_offset = (FIXED_HEADER_SIZE + fields_length as usize).next_multiple_of(8);
-        let size = body_offset + body_length as usize;
-        if order != b'l' || size > MAX_MESSAGE_SIZE {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        bytes.resize(size, 0);
-        self.read_exact(&mut bytes[FIXED_HEADER_SIZE..])?;
-        let body = bytes.split_off(body_offset);
-        let (.., fields): Header<Vec<(u8, OwnedVariant)>> = decode(&bytes)?;
-        let received = Received { kind, fields, body };
-        if received.is("JobRemoved") {
-            let (_id, job, _unit, result): (u32, OwnedObjectPath, String, String) =
-                decode(&received.body)?;
-            self.finished_jobs.insert(job, result);
-        }
-        Ok(received)
+fn authenticate(mut stream: &UnixStream, uid: u32) -> io::Result<()> {
+    // The decimal digits of the UID, hex-encoded.
+    let identity: String = uid
+        .to_string()
+        .chars()
+        .flat_map(|digit| ['3', digit])
+        .collect();
+    // One write, as in sd-bus: the server then reads `BEGIN` apart from the first message.
+    let request = format!("\0AUTH EXTERNAL {identity}\r\nBEGIN\r\n");
+    stream.write_all(request.as_bytes())?;
+    let (mut reply, deadline) = ([0; AUTH_REPLY_LENGTH], Deadline::after(TIMEOUT));
+    let (mut reader, (status, guid)) = (Reader { stream, deadline }, reply.split_at_mut(3));
+    reader.read_exact(status)?;
+    match &*status == b"OK " {
+        true => reader.read_exact(guid),
+        false => Err(io::ErrorKind::PermissionDenied.into()),
     }
 }
 
-/// Reads fail once the deadline has passed.
-impl Read for Connection {
+/// Returns the next message, or `None` if none has begun by the `deadline`.
+fn receive(stream: &UnixStream, deadline: Deadline) -> io::Result<Option<Received>> {
+    let (mut reader, mut bytes) = (Reader { stream, deadline }, vec![0; FIXED_HEADER_SIZE]);
+    let count = match reader.read(&mut bytes) {
+        Err(error)
+            if [io::ErrorKind::TimedOut, io::ErrorKind::Interrupted].contains(&error.kind()) =>
+        {
+            return Ok(None)
+        }
+        count => count?,
+    };
+    // It may be for a thread that has more time.
+    reader.deadline = Deadline::after(TIMEOUT);
+    reader.read_exact(&mut bytes[count..])?;
+    let (order, kind, _, _, body_length, _, fields_length): Header<u32> = decode(&bytes)?;
+    let body_offset = (FIXED_HEADER_SIZE + fields_length as usize).next_multiple_of(8);
+    let size = body_offset + body_length as usize;
+    if order != b'l' || size > MAX_MESSAGE_SIZE {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    bytes.resize(size, 0);
+    reader.read_exact(&mut bytes[FIXED_HEADER_SIZE..])?;
+    let body = bytes.split_off(body_offset);
+    let (.., fields): Header<Vec<(u8, OwnedVariant)>> = decode(&bytes)?;
+    Ok(Some(Received { kind, fields, body }))
+}
+
+/// Its reads fail once the deadline has passed.
+struct Reader<'a> {
+    stream: &'a UnixStream,
+    deadline: Deadline,
+}
+
+impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let rest = self.deadline.left();
@@ -316,15 +380,15 @@ mod tests {
         let colon = bytes.windows(3).position(|text| text == b":rg");
         bytes[colon.expect("a sender")] = b'o';
         theirs.write_all(&bytes).expect("written");
-        let mut connection = Connection::new(ours);
-        connection.receive().expect("a message");
-        assert_eq!(connection.finished_jobs[&job(7)], "failed");
+        let connection = Connection::new(ours);
+        let result = connection.wait(TIMEOUT, |inbox| inbox.finished_jobs.remove(&job(7)));
+        assert_eq!(result.expect("a message"), "failed");
     }
 
     #[test]
     fn the_end_of_an_earlier_reload_is_not_the_start_of_ours() {
         let (ours, mut theirs) = UnixStream::pair().expect("sockets");
-        let mut connection = Connection::new(ours);
+        let connection = Connection::new(ours);
         for is_active in [false, true, false] {
             let signal = Message::signal(MANAGER_PATH, MANAGER, "Reloading").build(&is_active);
             theirs
@@ -353,14 +417,49 @@ mod tests {
     #[test]
     fn a_silent_or_excessive_peer_is_an_error() {
         let (ours, mut theirs) = UnixStream::pair().expect("sockets");
-        let mut connection = Connection::new(ours);
+        let connection = Connection::new(ours);
+        let wait = |limit| {
+            connection
+                .wait(limit, |_| None::<()>)
+                .map_err(|error| error.kind())
+        };
+        assert_eq!(
+            wait(Duration::from_millis(20)),
+            Err(io::ErrorKind::TimedOut)
+        );
+        assert!(connection.is_open());
         theirs
             .write_all(&[b'l'; FIXED_HEADER_SIZE])
             .expect("written");
-        let error = connection.receive().err().map(|error| error.kind());
-        assert_eq!(error, Some(io::ErrorKind::InvalidData));
-        connection.deadline = Deadline::after(Duration::from_millis(20));
-        let error = connection.receive().err().map(|error| error.kind());
-        assert_eq!(error, Some(io::ErrorKind::TimedOut));
+        assert_eq!(wait(TIMEOUT), Err(io::ErrorKind::InvalidData));
+        assert!(!connection.is_open());
+    }
+
+    #[test]
+    fn each_thread_gets_its_own_reply_in_any_order() {
+        let (ours, mut theirs) = UnixStream::pair().expect("sockets");
+        let connection = &Connection::new(ours);
+        let call = |_| {
+            Message::method_call(MANAGER_PATH, "Get")
+                .build(&())
+                .expect("a call")
+        };
+        let calls = Vec::from_iter((0..16).map(call));
+        std::thread::scope(|scope| {
+            for call in &calls {
+                let serial = call.primary_header().serial_num().get();
+                scope.spawn(move || {
+                    let body = connection.reply(serial).expect("a reply");
+                    assert_eq!(decode::<u32>(&body).expect("a number"), serial);
+                });
+            }
+            for call in calls.iter().rev() {
+                let serial = call.primary_header().serial_num().get();
+                let reply = Message::method_return(&call.header()).build(&serial);
+                theirs
+                    .write_all(reply.expect("a reply").data().bytes())
+                    .expect("written");
+            }
+        });
     }
 }

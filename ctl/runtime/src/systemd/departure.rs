@@ -8,6 +8,7 @@ use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::with_one_connection;
 use crate::systemd::manager::word;
+use crate::systemd::manager::Lease;
 use crate::systemd::manager::Manager;
 use crate::systemd::pid_namespace;
 use crate::systemd::runtime_directory;
@@ -44,6 +45,10 @@ pub(crate) struct ServiceDeparture {
     /// Its [`settings`], which take too many queries for the pause.
     settings: String,
     must_load_fence: bool,
+    /// Whether no socket, timer or path unit starts it, as of [`Self::before_freeze`].
+    pub(super) lacks_triggers: bool,
+    /// From then on, so that the pause need not connect.
+    lease: Option<Lease>,
 }
 
 impl ServiceDeparture {
@@ -54,6 +59,8 @@ impl ServiceDeparture {
             main,
             settings: with_one_connection(|| settings(name, main))?,
             must_load_fence: is_leaving,
+            lacks_triggers: false,
+            lease: None,
         })
     }
 
@@ -65,8 +72,11 @@ impl ServiceDeparture {
         }
     }
 
-    /// Precedes the freeze.
-    pub(super) fn pause_watchdog(&self) -> io::Result<()> {
+    /// Pauses its watchdog, and asks what the pause need not.
+    pub(super) fn before_freeze(&mut self) -> io::Result<()> {
+        self.lease = Some(Lease::new());
+        let unit = properties(Some(&self.name), "TriggeredBy")?;
+        self.lacks_triggers = word(&unit, "TriggeredBy").is_empty();
         match self.main {
             LAUNCHER => Ok(()),
             _ => watchdog::pause(&self.name, None),
@@ -84,12 +94,6 @@ impl ServiceDeparture {
                 self.name
             ))),
         }
-    }
-
-    /// Returns whether a socket, timer or path unit starts the service.
-    pub(super) fn has_triggers(&self) -> io::Result<bool> {
-        let unit = properties(Some(&self.name), "TriggeredBy")?;
-        Ok(!word(&unit, "TriggeredBy").is_empty())
     }
 
     /// Writes the drop-in, without a reload, and returns the unit name and main PID. The caller must finish or cancel the departure.

@@ -10,7 +10,6 @@ use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_sys::sync::lock;
 use serde::Serialize;
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
@@ -40,25 +39,37 @@ pub enum Manager {
     User(u32),
 }
 
-thread_local! {
-    /// Whether this thread is in [`with_one_connection`], and its idle connection to the system manager.
-    static IS_REUSING: Cell<bool> = const { Cell::new(false) };
-    static IDLE: Cell<Option<Connection>> = const { Cell::new(None) };
-}
+/// The connection to the system manager, while a [`Lease`] exists.
+static SHARED: Mutex<Weak<Slot>> = Mutex::new(Weak::new());
 
-/// Runs `work`, whose calls to the system manager share a connection: accepting one costs PID 1 more than most calls do.
-/// None is kept beyond that, since systemd queues all its signals on each.
-pub fn with_one_connection<T>(work: impl FnOnce() -> T) -> T {
-    struct Scope(bool);
-    impl Drop for Scope {
-        fn drop(&mut self) {
-            IS_REUSING.set(self.0);
-            if !self.0 {
-                IDLE.take();
-            }
+type Slot = Mutex<Option<Arc<Connection>>>;
+
+/// Makes all threads share one connection to the system manager. Accepting one costs PID 1 more than most calls do, and it encodes
+/// each signal anew for each. None is kept without a lease, since those signals would pile up.
+#[derive(Debug)]
+pub(super) struct Lease(Arc<Slot>);
+
+impl Lease {
+    pub(super) fn new() -> Self {
+        let mut shared = lock(&SHARED);
+        let slot = shared.upgrade().unwrap_or_default();
+        *shared = Arc::downgrade(&slot);
+        Self(slot)
+    }
+
+    fn connection(&self) -> io::Result<Arc<Connection>> {
+        let mut slot = lock(&self.0);
+        // `daemon-reexec` closes it.
+        match slot.as_ref().filter(|known| known.is_open()) {
+            Some(known) => Ok(known.clone()),
+            None => Ok(slot.insert(Manager::System.connect()?.into()).clone()),
         }
     }
-    let _scope = Scope(IS_REUSING.replace(true));
+}
+
+/// Runs `work` with a [`Lease`].
+pub fn with_one_connection<T>(work: impl FnOnce() -> T) -> T {
+    let _lease = Lease::new();
     work()
 }
 
@@ -86,7 +97,7 @@ impl Manager {
 
     fn query(
         self,
-        connection: &mut Connection,
+        connection: &Connection,
         name: Option<&str>,
         wanted: &str,
     ) -> io::Result<Properties> {
@@ -129,7 +140,7 @@ impl Manager {
         Ok(word(&state, "SystemState") == "stopping")
     }
 
-    /// Begins to reload the unit files, like `systemctl daemon-reload`. systemd serves no later client until it has finished.
+    /// Begins to reload the unit files, like `systemctl daemon-reload`.
     pub fn reload(self) -> io::Result<Reload> {
         self.reload_after(Instant::now())
     }
@@ -138,7 +149,8 @@ impl Manager {
     pub(super) fn reload_after(self, changed: Instant) -> io::Result<Reload> {
         static LATEST: LatestReload = Mutex::new(None);
         let send = || {
-            let mut connection = self.connect()?;
+            // On the shared one, the signal of an earlier reload may still be unread.
+            let connection = self.connect()?;
             let serial = connection
                 .send((MANAGER_PATH, MANAGER, "Reload"), &())
                 .map_err(failed("Reload"))?;
@@ -300,24 +312,17 @@ impl Manager {
         }
     }
 
-    /// Runs `work` with a connection. After an error that may be in the middle of a message, so it is not used again.
-    fn talk<T>(self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> io::Result<T> {
-        let mut connection = self.connect()?;
-        let result = work(&mut connection)?;
-        if self == Self::System && IS_REUSING.get() {
-            IDLE.set(Some(connection));
+    fn talk<T>(self, work: impl FnOnce(&Connection) -> io::Result<T>) -> io::Result<T> {
+        match self {
+            Self::System => {
+                let lease = Lease::new();
+                work(&*lease.connection()?)
+            }
+            Self::User(_) => work(&self.connect()?),
         }
-        Ok(result)
     }
 
-    /// Takes the idle connection, or opens a new one.
     fn connect(self) -> io::Result<Connection> {
-        let idle = (self == Self::System).then(|| IDLE.take()).flatten();
-        // `daemon-reexec` closes it.
-        if let Some(idle) = idle.filter(Connection::is_open) {
-            return Ok(idle);
-        }
-
         let (path, uid) = match self {
             Self::System => ("/run/systemd/private".to_owned(), 0),
             Self::User(uid) => (format!("/run/user/{uid}/systemd/private"), uid),
@@ -457,7 +462,7 @@ impl Reload {
             return Ok(());
         }
         let mut state = lock(&self.0.state);
-        if let ReloadState::Sent(connection, serial) = &mut *state {
+        if let ReloadState::Sent(connection, serial) = &*state {
             match connection.await_reloading(*serial) {
                 Ok(true) => {
                     *has_started = true;
@@ -478,7 +483,7 @@ impl Reload {
     /// Waits until the manager has reloaded.
     pub fn wait(self) -> io::Result<()> {
         let mut state = lock(&self.0.state);
-        let result = match &mut *state {
+        let result = match &*state {
             ReloadState::Sent(connection, serial) => connection
                 .reply(*serial)
                 .map(drop)
@@ -524,7 +529,7 @@ fn failed(what: &str) -> impl Fn(io::Error) -> io::Error + '_ {
 }
 
 /// Returns those of the comma-separated properties `wanted` that a unit, or the manager, has.
-fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+fn query(connection: &Connection, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
     let path = name.map_or_else(|| MANAGER_PATH.to_owned(), unit_path);
     if let Some(interface) = interface_of(name, wanted) {
         let value = connection
@@ -614,7 +619,7 @@ pub fn is_rebooting() -> io::Result<bool> {
         OwnedObjectPath,
         OwnedObjectPath,
     );
-    let reply = Manager::System.connect()?.call_manager("ListJobs", &());
+    let reply = Manager::System.talk(|connection| connection.call_manager("ListJobs", &()));
     let jobs: Vec<Job> = decode(&reply.map_err(failed("ListJobs"))?)?;
     Ok(jobs
         .iter()

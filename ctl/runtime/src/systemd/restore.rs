@@ -26,10 +26,7 @@ use crate::systemd::service::notify;
 use crate::systemd::triggers;
 use crate::systemd::volatile;
 use crate::systemd::watchdog;
-use nix::sys::signal::kill;
-use nix::sys::signal::Signal;
 use nix::unistd::gethostname;
-use nix::unistd::Pid;
 use pmig_host::process::is_removed;
 use pmig_host::process::CGROUPS;
 use pmig_host::process_tree::is_below;
@@ -39,6 +36,7 @@ use pmig_host::view;
 use pmig_host::workload::Workload;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
 use std::collections::BTreeSet;
@@ -46,9 +44,12 @@ use std::fs;
 use std::fs::OpenOptions;
 use std::io;
 use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::Condvar;
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -418,15 +419,18 @@ fn end(name: &str) {
     DropIn::of(name).forget();
 }
 
-/// Makes the frozen `main` the main process, and removes the placeholder and its drop-in. The caller reloads systemd.
-pub(super) fn take_over_frozen(name: &str, main: u32) -> io::Result<()> {
+/// Makes the frozen `main` the main process, and removes the drop-in. The caller reloads systemd, and kills the placeholder that
+/// this returns only then: systemd would first tell all its clients of that exit.
+pub(super) fn take_over_frozen(name: &str, main: u32) -> io::Result<Option<Placeholder>> {
     let _guard = ServiceLock::new(name);
     // The thaw of a dead process fails, and then the source goes on. So nothing may restart it here.
-    if DropIn::of(name).is_absent() || !set_main(name, main) || is_ending(main) {
-        return Ok(());
+    if !DropIn::of(name).is_absent() {
+        if !set_main(name, main) || is_ending(main) {
+            return Ok(None);
+        }
+        DropIn::of(name).withdraw()?;
     }
-    kill_placeholder(name);
-    DropIn::of(name).withdraw()
+    Ok(Placeholder::of(name))
 }
 
 /// Finishes [`take_over_frozen`] after the thaw, or makes up for it. If `main` has already exited, the placeholder dies in its stead.
@@ -470,17 +474,32 @@ fn set_main(name: &str, main: u32) -> bool {
 /// Restores the unit's own settings and kills the placeholder. A service without another main process then stops.
 fn settle(name: &str) {
     DropIn::of(name).forget();
-    kill_placeholder(name);
+    Placeholder::of(name).inspect(Placeholder::kill);
     watchdog::resume(name);
 }
 
-fn kill_placeholder(name: &str) {
-    match members(name) {
-        Ok((Some(pid), _)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
-        Ok((None, _)) => {}
-        Err(error) => {
+/// The pidfd of a service's placeholder.
+#[derive(Clone, Debug)]
+pub(super) struct Placeholder(Arc<OwnedFd>);
+
+impl Placeholder {
+    pub(super) fn of(name: &str) -> Option<Self> {
+        let open = |(pid, _): (Option<u32>, _)| {
+            Ok(pid
+                .map(process::pidfd_open)
+                .transpose()
+                .unless_gone()?
+                .flatten())
+        };
+        let found = members(name).and_then(open).inspect_err(|error| {
             tracing::warn!(%error, service = name, "cannot find the placeholder of a service")
-        }
+        });
+        Some(Self(found.ok()??.into()))
+    }
+
+    pub(super) fn kill(&self) {
+        // It may have ended.
+        let _ = process::pidfd_send_signal(self.0.as_fd(), libc::SIGKILL);
     }
 }
 
