@@ -14,7 +14,7 @@
 //! | source | `aborted` | the process stayed; equivalent to no entry |
 //! | source | `done` | the frozen copy has been killed |
 //! | destination | `ready` | written before the freeze: the source may commit once it is told that the copy is built |
-//! | destination | `running` | decided: the process runs here |
+//! | destination | `running` | decided: the process runs here, and with `leads` so do the `ready` members of its group |
 //! | destination | `aborted` | decided: it never ran here |
 //! | destination | `released` | the source will not query again |
 
@@ -77,6 +77,40 @@ fn is_over(state: State) -> bool {
     matches!(state, State::Aborted | State::Done | State::Released)
 }
 
+/// Returns the group of `migration`, which has the entry `own`. A peer chooses its IDs, and must not have its processes decided
+/// with another's.
+fn members<'a>(
+    entries: &'a Entries,
+    migration: MigrationId,
+    own: &'a Entry,
+) -> impl Iterator<Item = (MigrationId, &'a Entry)> {
+    let members = entries.iter().filter(move |((id, role), entry)| {
+        *role == own.role && siblings::are_together(*id, migration) && entry.peer == own.peer
+    });
+    members.map(|((id, _), entry)| (*id, entry))
+}
+
+/// Carries out a [`Line::Migration`].
+fn apply(entries: &mut Entries, migration: MigrationId, entry: Entry, leads: bool) {
+    if leads {
+        let follow = |(id, own): (_, &Entry)| {
+            let state = entry.state;
+            (own.state == State::Ready).then(|| {
+                (
+                    (id, own.role),
+                    Entry {
+                        state,
+                        ..own.clone()
+                    },
+                )
+            })
+        };
+        let followers = Vec::from_iter(members(entries, migration, &entry).filter_map(follow));
+        entries.extend(followers);
+    }
+    entries.insert((migration, entry.role), entry);
+}
+
 /// Returns the entries of the groups that are not over. What has become of one member decides the others.
 fn unfinished(entries: &Entries) -> Entries {
     let group = |(migration, role): &(MigrationId, Role)| (siblings::group_of(*migration), *role);
@@ -135,6 +169,9 @@ enum Line {
         migration: MigrationId,
         #[serde(flatten)]
         entry: Entry,
+        /// Whether the `ready` members of its group get its state too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        leads: bool,
     },
 }
 
@@ -234,10 +271,42 @@ impl Journal {
 
     /// Records the new state of `migration`. It is on disk when this returns.
     pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
-        let (at, mut inner) = (|source| self.io_error(source), self.writable()?);
+        self.append(&mut *self.writable()?, migration, entry, false)
+    }
+
+    /// On the destination: records that `migration` runs here, unless the journal has that. If it `may_lead` and none of its
+    /// group is decided, so do all: their thaws then wait for no flush of their own.
+    pub(crate) fn write_running(
+        &self,
+        migration: MigrationId,
+        own: &Entry,
+        may_lead: bool,
+    ) -> Result<(), JournalError> {
+        let (mut inner, state) = (self.writable()?, State::Running);
+        let entry = Entry {
+            state,
+            ..own.clone()
+        };
+        if inner.entries.get(&(migration, own.role)) == Some(&entry) {
+            return Ok(());
+        }
+        let is_ready = |(_, member): (_, &Entry)| member.state == State::Ready;
+        let leads = may_lead && members(&inner.entries, migration, own).all(is_ready);
+        self.append(&mut inner, migration, entry, leads)
+    }
+
+    fn append(
+        &self,
+        inner: &mut Inner,
+        migration: MigrationId,
+        entry: Entry,
+        leads: bool,
+    ) -> Result<(), JournalError> {
+        let at = |source| self.io_error(source);
         let mut line = encode(&Line::Migration {
             migration,
             entry: entry.clone(),
+            leads,
         })
         .map_err(at)?;
         let end = inner.length + line.len() as u64;
@@ -261,9 +330,9 @@ impl Journal {
             return Err(at(error));
         }
         inner.length = end;
-        inner.entries.insert((migration, entry.role), entry);
+        apply(&mut inner.entries, migration, entry, leads);
         if inner.length > COMPACT_BYTES {
-            self.compact(&mut inner);
+            self.compact(inner);
         }
         Ok(())
     }
@@ -302,14 +371,11 @@ impl Journal {
         self.inner().entries.get(&(migration, role)).cloned()
     }
 
-    /// Returns the states of the group of `migration`, which has the entry `own`. A peer chooses its IDs, and must not have
-    /// its processes decided with another's.
+    /// Returns the states of the group of `migration`, which has the entry `own`.
     pub(crate) fn group(&self, migration: MigrationId, own: &Entry) -> Vec<(MigrationId, State)> {
         let inner = self.inner();
-        let members = inner.entries.iter().filter(|((id, role), entry)| {
-            *role == own.role && siblings::are_together(*id, migration) && entry.peer == own.peer
-        });
-        members.map(|((id, _), entry)| (*id, entry.state)).collect()
+        let members = members(&inner.entries, migration, own);
+        members.map(|(id, entry)| (id, entry.state)).collect()
     }
 
     /// Returns every migration that is not known to be finished.
@@ -358,9 +424,11 @@ fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), Journ
                 });
             }
             Some(Line::Opened { journal, .. }) if index == 0 => id = Some(journal),
-            Some(Line::Migration { migration, entry }) if id.is_some() => {
-                entries.insert((migration, entry.role), entry);
-            }
+            Some(Line::Migration {
+                migration,
+                entry,
+                leads,
+            }) if id.is_some() => apply(&mut entries, migration, entry, leads),
             // The host crashed while writing this line, so it was never acted on.
             None if is_last && is_torn(line, bytes.len() - line.len()) => {
                 tracing::warn!(
@@ -416,6 +484,7 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
         bytes.extend(encode(&Line::Migration {
             migration: *migration,
             entry: entry.clone(),
+            leads: false,
         })?);
     }
     let length = bytes.len();
@@ -427,6 +496,7 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::BufRead;
 
     fn entry(role: Role, state: State) -> Entry {
         let peer = PeerAddress {
@@ -448,6 +518,40 @@ mod tests {
 
     fn lines(path: &Path) -> Vec<u8> {
         without_padding(&fs::read(path).expect("a file")).to_vec()
+    }
+
+    #[test]
+    fn one_line_lets_a_whole_group_run() -> Result<(), JournalError> {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (journal, ready) = (
+            Journal::open(dir.path())?,
+            entry(Role::Destination, State::Ready),
+        );
+        let group = [1, 2, 3].map(|byte| siblings::join(id(byte), id(1)));
+        let all = [&group[..], &[id(4)]].concat();
+        all.iter()
+            .try_for_each(|id| journal.write(*id, ready.clone()))?;
+        let before = lines(&journal.path).len();
+        group
+            .iter()
+            .try_for_each(|id| journal.write_running(*id, &ready, true))?;
+        assert_eq!(lines(&journal.path)[before..].lines().count(), 1);
+        // The thaw of the first fails before the second has got here.
+        journal.write(group[0], ready.clone())?;
+        journal.write_running(
+            group[1],
+            &Entry {
+                pid: 8,
+                ..ready.clone()
+            },
+            true,
+        )?;
+        for journal in [journal, Journal::open(dir.path())?] {
+            let state = |id: &MigrationId| Some(journal.entry(*id, ready.role)?.state);
+            let expected = [State::Ready, State::Running, State::Running, State::Ready];
+            assert_eq!(Vec::from_iter(all.iter().map(state)), expected.map(Some));
+        }
+        Ok(())
     }
 
     #[test]

@@ -272,17 +272,25 @@ pub(crate) trait Destination: fmt::Debug {
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
 }
 
+/// Processes that have just begun to run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Thawed {
+    /// In nanoseconds of `CLOCK_REALTIME`.
+    pub(crate) at_ns: i64,
+    pub(crate) has_missing_pages: bool,
+}
+
 /// A parked process that outlives its agent. Dropping it changes nothing.
 pub(crate) trait Parked: Send + fmt::Debug {
     /// Returns its PID on this host.
     fn pid(&self) -> u32;
-    /// On the source: tells its supervisor that the commit is recorded.
+    /// On the source: begins to tell its supervisor that the commit is recorded.
     fn confirm(&mut self) {}
     /// Takes the steps of [`Self::thaw`] that can fail, but for the last. It can still be killed.
     fn prepare_thaw(&mut self) -> Result<(), Failure>;
     /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
-    /// It also settles its data and supervisor. Unless it has missing pages, `runs` may get the time before that.
-    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure>;
+    /// It calls `runs`, and then settles its data and supervisor.
+    fn thaw(&mut self, runs: &dyn Fn(Thawed)) -> Result<i64, Failure>;
     /// Kills it. Returns a note on what could not be removed.
     fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure>;
     /// Returns its post-copy transfer, if it has missing pages after the thaw.

@@ -240,8 +240,8 @@ impl DepartureGuard {
         }
     }
 
-    /// Fences the frozen workload on disk, before the decision is journaled.
-    pub fn fence(&mut self) -> io::Result<()> {
+    /// Fences the workload on disk, before the decision is journaled. A rollback repeats a start that this has prevented.
+    pub fn fence(&self) -> io::Result<()> {
         self.0
             .workloads
             .with_fence(&self.0.switchover.workload, |fence| {

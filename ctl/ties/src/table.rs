@@ -123,8 +123,13 @@ impl TieTable {
 
     pub(crate) fn insert(&self, record: Record) -> io::Result<()> {
         record.write(&self.directory, false)?;
-        self.lock().entries.insert(record.key(), Entry::new(record));
+        self.add(record);
         Ok(())
+    }
+
+    /// Takes a record that has been written.
+    pub(crate) fn add(&self, record: Record) {
+        self.lock().entries.insert(record.key(), Entry::new(record));
     }
 
     /// Changes a record, if it exists. See [`Record::write`] for `sync`.

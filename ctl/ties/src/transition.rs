@@ -5,7 +5,7 @@
 //! |---|---|---|---|
 //! | source | records the plan of the deputy | drops that | makes the deputy instead |
 //! | source with a proxy | keeps the proxy paused | resumes it | kills it first |
-//! | destination | records the proxy | activates it | kills it too |
+//! | destination | records the proxy, or has before the freeze | activates it | kills it too |
 //! | destination with the deputy | records the recall | forgets the deputy | serves it again |
 //!
 //! Each step reads the records, so a later agent can take it.
@@ -40,6 +40,7 @@ use pmig_resources::engine::proxy::StartedProxy;
 use pmig_resources::ties::capture::Duty;
 use pmig_resources::ties::deputy::DeputyPlan;
 use pmig_sys::exit_watch::ExitWatch;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::process;
@@ -60,6 +61,38 @@ const EXIT_LIMIT: Duration = Duration::from_secs(30);
 pub struct Transition {
     table: Option<Arc<TieTable>>,
     key: Key,
+}
+
+/// The record of a proxy, on disk since before the freeze. It is removed on drop, unless the proxy has arrived.
+#[derive(Debug)]
+pub struct ProxyIntent {
+    table: Arc<TieTable>,
+    record: Record,
+}
+
+impl ProxyIntent {
+    /// Returns whether it is `record`, but for the start time that the restore has given the root. The thaw records that.
+    fn covers(&self, record: &Record) -> bool {
+        let mut intended = self.record.clone();
+        if let (End::Proxy { root, .. }, End::Proxy { root: now, .. }) =
+            (&mut intended.end, &record.end)
+            && root.pid == now.pid
+        {
+            root.clone_from(now);
+        }
+        intended == *record
+    }
+}
+
+impl Drop for ProxyIntent {
+    fn drop(&mut self) {
+        let key = self.record.key();
+        if !self.table.has(key)
+            && let Err(error) = Record::remove(self.table.directory(), key).unless_gone()
+        {
+            tracing::warn!(%error, "cannot remove the record of a relay");
+        }
+    }
 }
 
 /// Gives a relay an order, unless it has ended.
@@ -233,18 +266,13 @@ impl Transition {
         matches!(self.records(), Some((_, _, Some(_))))
     }
 
-    /// On the destination, before the module commits. `root` is the host PID of the process that has the deputy.
-    pub fn arrive(
+    /// Returns the record of the proxy `pid`, and its origin. `root` is the host PID of the process that has the deputy.
+    fn proxy_record(
         &self,
-        proxy: &StartedProxy,
-        root: u32,
+        [pid, root]: [u32; 2],
         image: &TiesImage,
         source: &PeerAddress,
-    ) -> io::Result<()> {
-        // Its proxy needs no home node, and has ended by now unless it keeps a terminal.
-        if image.state.is_severed {
-            return Ok(());
-        }
+    ) -> io::Result<(Record, Origin)> {
         let first = || Origin {
             host: source.host.clone(),
             port: source.port,
@@ -252,20 +280,53 @@ impl Transition {
             epoch: 0,
         };
         let origin = image.state.origin.clone().unwrap_or_else(first);
-        mailbox::send(
-            proxy.mailbox.as_fd(),
-            &Order::Keep(Some(origin.clone())),
-            &[],
-        )?;
-        let (table, process) = (self.table()?, Process::of(proxy.pid)?);
         let end = End::Proxy {
             root: Process::of(root)?,
-            origin,
+            origin: origin.clone(),
             leaves_by: None,
         };
-        table.insert(Record::pending(self.key.0, process, image, end))?;
+        let record = Record::pending(self.key.0, Process::of(pid)?, image, end);
+        Ok((record, origin))
+    }
+
+    /// On the destination, before the freeze: writes what [`Self::arrive`] will, if the `helper` becomes the proxy and the
+    /// processes do not change.
+    pub fn intend_arrival(
+        &self,
+        [helper, root]: [u32; 2],
+        image: &TiesImage,
+        source: &PeerAddress,
+    ) -> io::Result<Option<ProxyIntent>> {
+        let Some(table) = self.table.clone().filter(|_| !image.state.is_severed) else {
+            return Ok(None);
+        };
+        let (record, _) = self.proxy_record([helper, root], image, source)?;
+        let intent = ProxyIntent { table, record };
+        intent.record.write(intent.table.directory(), true)?;
+        Ok(Some(intent))
+    }
+
+    /// On the destination, before the module commits. `root` is the host PID of the process that has the deputy.
+    pub fn arrive(
+        &self,
+        (proxy, root): (&StartedProxy, u32),
+        image: &TiesImage,
+        source: &PeerAddress,
+        intent: Option<&ProxyIntent>,
+    ) -> io::Result<()> {
+        // Its proxy needs no home node, and has ended by now unless it keeps a terminal.
+        if image.state.is_severed {
+            return Ok(());
+        }
+        let (record, origin) = self.proxy_record([proxy.pid, root], image, source)?;
+        mailbox::send(proxy.mailbox.as_fd(), &Order::Keep(Some(origin)), &[])?;
+        let table = self.table()?;
         // Once the journal says that the process runs here, only this record can tell its deputy of a crash.
-        Record::sync(table.directory(), self.key)
+        if !intent.is_some_and(|intent| intent.covers(&record)) {
+            record.write(table.directory(), true)?;
+        }
+        table.add(record);
+        Ok(())
     }
 
     /// Before the copy on this host is thawed.
@@ -281,7 +342,15 @@ impl Transition {
         }
         match (&self.table, self.key.1) {
             (Some(table), Role::Destination) => {
-                table.update(self.key, false, |record| record.is_active = true)
+                let root = table.get(self.key).map(|record| Process::of(record.pid()));
+                let now = root.transpose().unless_gone()?.flatten();
+                table.update(self.key, false, |record| {
+                    record.is_active = true;
+                    // An earlier agent may have left only its intent.
+                    if let (End::Proxy { root, .. }, Some(now)) = (&mut record.end, now) {
+                        *root = now;
+                    }
+                })
             }
             _ => Ok(()),
         }
@@ -452,6 +521,30 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
     use std::process::Stdio;
+
+    #[test]
+    fn an_intent_without_a_commit_leaves_nothing() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let load = || Arc::new(TieTable::load(&state.path().join("ties")));
+        let migration = MigrationId::random().expect("an ID");
+        let source = PeerAddress::parse("home", 7).expect("an address");
+        let mut helper = Command::new("cat").stdin(Stdio::piped()).spawn()?;
+        let pids = [helper.id(); 2];
+        let intend = || {
+            let transition = Transition::new(Some(load()), migration, Role::Destination);
+            transition.intend_arrival(pids, &TiesImage::default(), &source)
+        };
+        drop(intend()?);
+        assert_eq!(load().records(), []);
+        // The agent dies.
+        std::mem::forget(intend()?);
+        let table = load();
+        assert!(table.has((migration, Role::Destination)));
+        recover(&table, &[], |_| false)?;
+        assert_eq!(helper.wait()?.signal(), Some(libc::SIGKILL));
+        assert!(load().records().is_empty() && table.failures.list().is_empty());
+        Ok(())
+    }
 
     #[test]
     fn the_file_server_has_ended_before_a_rollback_thaws() -> io::Result<()> {

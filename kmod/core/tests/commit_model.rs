@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Model check of the commit protocol. It explores every interleaving of agent steps, lost connections, and agent and
-//! host crashes from the freeze on: two copies never run at once, and in the end one runs. A parent on the source never sees
+//! host crashes from the intents before the freeze on: two copies never run at once, and in the end one runs. A parent on the source never sees
 //! its child end, and the destination's copy never runs without its relay. If the process comes home, its deputy's task is
 //! served as a deputy exactly while it is one.
 //!
@@ -40,6 +40,8 @@ enum Copy {
 /// What an agent is about to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Step {
+    /// Before the freeze. The source closes its fence, and the destination records `ready` and its proxy.
+    Intend,
     /// Source: waits until the destination is ready. Destination: builds the copy.
     Begin,
     /// It has told the module that the copy outlives it. The source is about to write that down, and the destination to say so.
@@ -207,9 +209,29 @@ impl Hosts {
     fn step(&mut self, role: Role) -> Option<()> {
         let is_connected = self.is_connected;
         match (role, self.of(role).step) {
+            (Role::Source, Step::Intend) if !is_connected => self.settle(role, Deed::TakeBack),
+            (Role::Source, Step::Intend) if self.destination.step == Step::Intend => return None,
+            (Role::Source, Step::Intend) if !self.source.unit.is_fenced => {
+                self.source.unit.is_fenced = true;
+            }
+            (Role::Source, Step::Intend) => {
+                (self.source.copy, self.source.step) = (Copy::Frozen, Step::Begin);
+            }
+            (Role::Destination, Step::Intend) if !is_connected => self.settle(role, Deed::GiveUp),
+            (Role::Destination, Step::Intend) if self.destination.noted.is_none() => {
+                self.destination.noted = Some(State::Ready);
+            }
+            (Role::Destination, Step::Intend) => {
+                (self.destination.relay, self.destination.step) = (Relay::Planned, Step::Begin);
+            }
+            // It waits for the image.
+            (Role::Destination, Step::Begin)
+                if is_connected && self.source.step == Step::Intend =>
+            {
+                return None
+            }
             (Role::Source, Step::Begin) if self.is_ready && self.source.relay == Relay::Absent => {
                 self.source.relay = Relay::Planned;
-                self.source.unit.is_fenced = true;
             }
             (Role::Source, Step::Begin) if self.is_ready => {
                 self.source.copy = Copy::Committed;
@@ -224,11 +246,6 @@ impl Hosts {
             (Role::Source, Step::Wait) if self.is_running_told => self.settle(role, Deed::LetGo),
             (Role::Source, Step::Wait) if !is_connected => self.source.step = Step::Doubt,
             (Role::Destination, Step::Begin)
-                if is_connected && self.destination.noted.is_none() =>
-            {
-                self.destination.noted = Some(State::Ready);
-            }
-            (Role::Destination, Step::Begin)
                 if is_connected && self.recall == Some(Recall::Served) =>
             {
                 self.recall = Some(Recall::Recalled);
@@ -238,11 +255,6 @@ impl Hosts {
             }
             (Role::Destination, Step::Over) if self.recall == Some(Recall::Inactive) => {
                 self.recall = Some(Recall::Forgotten);
-            }
-            (Role::Destination, Step::Begin)
-                if is_connected && self.destination.relay == Relay::Absent =>
-            {
-                self.destination.relay = Relay::Planned;
             }
             (Role::Destination, Step::Begin) if is_connected => {
                 self.destination.copy = Copy::Committed;
@@ -379,13 +391,16 @@ impl Model for Protocol {
         let host = Host {
             unit: Unit::default(),
             relay: Relay::Absent,
-            step: Step::Begin,
+            step: Step::Intend,
             copy: Copy::Frozen,
             noted: None,
             answer: None,
         };
         let hosts = |recall, is_enabled| Hosts {
-            source: host.clone(),
+            source: Host {
+                copy: Copy::Runs,
+                ..host.clone()
+            },
             destination: Host {
                 unit: Unit {
                     is_fenced: true,
@@ -509,6 +524,17 @@ impl Model for Protocol {
                 |_, hosts: &Hosts| {
                     let is_process = matches!(hosts.destination.copy, Copy::Committed | Copy::Runs);
                     !is_process || hosts.recall != Some(Recall::Served)
+                },
+            ),
+            Property::always(
+                "an intent without a commit is undone",
+                |_, hosts: &Hosts| {
+                    let (source, destination) = (&hosts.source, &hosts.destination);
+                    let has_stayed = source.copy == Copy::Runs && source.unit.is_settled;
+                    let is_given_up =
+                        destination.step == Step::Over && destination.noted == Some(State::Aborted);
+                    (!has_stayed || !source.unit.is_fenced)
+                        && (!is_given_up || destination.relay == Relay::Absent)
                 },
             ),
             Property::always("a deputy is not forgotten", |_, hosts: &Hosts| {

@@ -22,6 +22,7 @@ use crate::risks;
 use crate::shared::doubt::Doubt;
 use crate::shared::doubt::Outcome;
 use crate::shared::folder::act;
+use crate::shared::thaw_barrier::THAWS_LIMIT;
 use pmig_core::commit::State;
 use pmig_core::obstacle::unit::PID_PUBLISHED;
 use pmig_core::phase::Phase;
@@ -285,7 +286,13 @@ impl Restore<'_> {
             peer_journal: self.agent.journal.id(),
         };
         let mut doubt = Doubt::new(id, entry.clone(), Some(parked), Duration::ZERO);
-        if doubt.run_here(self.agent)? != Outcome::OnDestination {
+        // What follows a thaw would compete with those of the others.
+        let runs = |_| {
+            if let Some(member) = self.group {
+                member.group.await_thaws(THAWS_LIMIT);
+            }
+        };
+        if doubt.run_within(self.agent, Duration::ZERO, &runs)? != Outcome::OnDestination {
             return Err(Failure::new(
                 FailureCode::RestoreFailed,
                 "the restored process could not be thawed and was killed",

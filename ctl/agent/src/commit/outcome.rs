@@ -15,13 +15,12 @@ use crate::agent::Agent;
 use crate::api::checkpoint::PEER;
 use crate::commit::switchover::settle_source;
 use crate::journal::Entry;
+use crate::machine::Thawed;
 use crate::peer::connect_for;
 use crate::shared::doubt::Doubt;
 use crate::shared::doubt::Outcome;
 use crate::shared::thaw_barrier::Verdict;
-
-/// How long a member of a group that runs waits for the others, whose thaw may have failed.
-const THAWS_LIMIT: Duration = Duration::from_secs(2);
+use crate::shared::thaw_barrier::THAWS_LIMIT;
 
 impl Doubt {
     fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
@@ -35,7 +34,7 @@ impl Doubt {
     }
 
     /// Thaws the local copy.
-    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<(), Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(Thawed)) -> Result<(), Failure> {
         if let Some(parked) = &mut self.parked {
             self.thawed_at_ns = parked.thaw(runs)?;
         }
@@ -102,7 +101,7 @@ impl Doubt {
         &mut self,
         agent: &Agent,
         limit: Duration,
-        runs: &dyn Fn(i64),
+        runs: &dyn Fn(Thawed),
     ) -> Result<Outcome, Failure> {
         if self.is_given_up {
             // Its files and addresses have already been removed.
@@ -132,7 +131,11 @@ impl Doubt {
                 None => return Err(in_doubt("it waits for the rest of its pod".to_owned())),
             }
         }
-        self.note(agent, State::Running)?;
+        // A retry says nothing of the others, whose thaws may fail too.
+        let leads = has_siblings && !self.is_stuck;
+        agent
+            .journal
+            .write_running(self.migration, &self.entry, leads)?;
         let (migration, entry, registered) = (self.migration, self.entry.clone(), Once::new());
         let register = || {
             if entry.peer.host != PEER {
@@ -141,14 +144,16 @@ impl Doubt {
             }
         };
         // The source may recall the job as soon as it has been told.
-        let thawed = self.thaw(&|thawed_at| {
+        let thawed = self.thaw(&|thawed| {
             // What follows would compete with the thaws of the others, for the disk and the CPUs.
             if has_siblings {
                 let limit = limit.min(THAWS_LIMIT);
                 agent.thaw_barrier.await_thaws(migration, &members, limit);
             }
-            register();
-            runs(thawed_at);
+            if !thawed.has_missing_pages {
+                register();
+            }
+            runs(thawed);
         });
         if let Err(failure) = thawed {
             if has_siblings {

@@ -124,8 +124,8 @@ fn recover_session(
     let role = Role::from(session.role);
     let migration = session.migration;
     let mut entry = agent.journal.entry(migration, role);
-    // `ready` is journaled before the processes have their PIDs.
-    if let Some(entry) = entry.as_mut().filter(|entry| entry.state == State::Ready) {
+    // `ready` is journaled before the processes have their PIDs, and another member may have made that `running`.
+    if let Some(entry) = entry.as_mut().filter(|_| role == Role::Destination) {
         entry.pid = parked.pid();
     }
     tracing::warn!(%migration, %role, pid = session.pid, state = ?entry.as_ref().map(|entry| entry.state),

@@ -14,6 +14,7 @@ use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::machine::Source;
+use crate::machine::Thawed;
 use crate::plan::ArrivalPlan;
 use crate::plan::Plan;
 use crate::survey::Survey;
@@ -426,11 +427,14 @@ impl Parked for FakeParked {
         self.kernel.machine.step("prepare-thaw")
     }
 
-    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(Thawed)) -> Result<i64, Failure> {
         self.kernel.machine.step("thaw")?;
         self.kernel.call(|kernel| kernel.thaw(self.session))?;
         let thawed_at = realtime_ns();
-        runs(thawed_at);
+        runs(Thawed {
+            at_ns: thawed_at,
+            has_missing_pages: false,
+        });
         Ok(thawed_at)
     }
 

@@ -9,6 +9,7 @@ use crate::host::machine::HostMachine;
 use crate::host::set_aside;
 use crate::machine::Machine;
 use crate::machine::Parked;
+use crate::machine::Thawed;
 use pmig_core::obstacle::source;
 use pmig_files::stale_copies;
 use pmig_files::undo_log::placement;
@@ -238,7 +239,7 @@ impl Parked for HostParked {
         Ok(())
     }
 
-    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(Thawed)) -> Result<i64, Failure> {
         // `kill` has begun: its files may be set aside, and its checkpoint restored elsewhere.
         if self.undo_log.container.is_some() && self.undo_log.left_container.is_some() {
             let text = "the container has left and cannot resume here; if its checkpoint was moved away, put that back";
@@ -261,9 +262,10 @@ impl Parked for HostParked {
         self.kernel.thaw(self.session)?;
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
-        if self.postcopy_receiver.is_none() {
-            runs(thawed_at);
-        }
+        runs(Thawed {
+            at_ns: thawed_at,
+            has_missing_pages: self.postcopy_receiver.is_some(),
+        });
         placement::confirm(&mut self.undo_log);
         // It holds the gate at which `exec` and the health checks of a container wait.
         self.spent = None;

@@ -53,6 +53,8 @@ struct State {
     /// How many members wait for the record.
     decided: usize,
     recorded: Option<Result<(), Unrecorded>>,
+    /// How many restored members run.
+    thawed: usize,
 }
 
 /// The migrations of one attempt.
@@ -188,6 +190,15 @@ impl Group {
     pub(crate) fn end_turn(&self) {
         lock(&self.state).prepared += 1;
         self.changed.notify_all();
+    }
+
+    /// For a restored member that runs: waits at most `limit` until the others do, unless one has failed.
+    pub(crate) fn await_thaws(&self, limit: Duration) {
+        let mut state = lock(&self.state);
+        state.thawed += 1;
+        self.changed.notify_all();
+        let is_frozen = |state: &mut State| state.thawed < self.size() && state.failure.is_none();
+        drop(self.changed.wait_timeout_while(state, limit, is_frozen));
     }
 
     /// Returns the `records` of all members, once each has passed its own.

@@ -95,6 +95,8 @@ struct Shared<'a> {
     /// The file whose rename is the commit. It has its inode before the freeze.
     draft: Option<File>,
     frozen: Mutex<Vec<Tree>>,
+    /// The containers of a project share a unit, and so its fence.
+    fencing: Mutex<()>,
 }
 
 struct Part<'a> {
@@ -126,6 +128,7 @@ impl<'a> Shared<'a> {
             group: Group::new(cancel.attempts(request.work.len())?),
             draft: None,
             frozen: Mutex::default(),
+            fencing: Mutex::default(),
         })
     }
 
@@ -255,13 +258,17 @@ impl Membership for Part<'_> {
         })
     }
 
-    fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure> {
-        let (shared, store) = (self.shared, &self.shared.agent.checkpoints);
-        lock(&shared.frozen).push(own_tree(records)?);
+    fn fence(&self) -> Result<(), Failure> {
+        let _turn = lock(&self.shared.fencing);
         self.member
             .kept()
             .with_fences(|fence| fence.close(Fenced::Arriving))
-            .map_err(system_error("the fence"))?;
+            .map_err(system_error("the fence"))
+    }
+
+    fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure> {
+        let (shared, store) = (self.shared, &self.shared.agent.checkpoints);
+        lock(&shared.frozen).push(own_tree(records)?);
         self.group()
             .lead(self.index, self.cancel, || shared.draft_commit())?;
         let stop = Stop {

@@ -13,6 +13,9 @@ use std::sync::Condvar;
 use std::sync::Mutex;
 use std::time::Duration;
 
+/// How long a member of a group that runs waits for the others, whose thaw may have failed.
+pub(crate) const THAWS_LIMIT: Duration = Duration::from_secs(2);
+
 /// What becomes of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {

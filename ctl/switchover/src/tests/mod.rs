@@ -213,7 +213,7 @@ impl Host {
     }
 
     fn park(&self, migration: MigrationId) -> io::Result<()> {
-        let mut guard = self.workloads.depart(migration, &self.workload, "b")?;
+        let guard = self.workloads.depart(migration, &self.workload, "b")?;
         guard.fence().map(|()| guard.keep())
     }
 
@@ -232,7 +232,7 @@ impl Host {
 
     /// Returns what an attempt finds in the staging directory of the first item.
     fn basis(&self) -> io::Result<String> {
-        let guard = self.workloads.stage(random_id()?, &self.workload, "a")?;
+        let mut guard = self.workloads.stage(random_id()?, &self.workload, "a")?;
         let directory = guard.directories()?.remove(0).expect("staged");
         files(Path::new(&procfs::path::own_fd(directory.as_raw_fd())))
     }

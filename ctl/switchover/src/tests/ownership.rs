@@ -89,7 +89,7 @@ fn a_checkpoint_fences_a_service_and_leaves_its_data() -> io::Result<()> {
     host.arrive()?;
     for lift in [Workloads::resume, Workloads::forget] {
         let migration = random_id()?;
-        let mut guard = host
+        let guard = host
             .workloads
             .suspend(migration, UNIT, "a checkpoint")?
             .expect("a unit");

@@ -144,6 +144,20 @@ impl HostDestination {
         let (root, source) = root
             .zip(self.source.as_ref())
             .ok_or(io::ErrorKind::NotFound)?;
-        ties.arrive(proxy, root, image, source)
+        ties.arrive((proxy, root), image, source, self.proxy_intent.as_ref())
+    }
+
+    /// Records the proxy before the freeze, if the processes are prebuilt. That spares the pause two flushes.
+    pub(super) fn intend_proxy(&mut self) -> Result<(), Failure> {
+        let restorer = &self.vessels.restorer;
+        if let Some((image, source)) = self.tree.ties.of_job().zip(self.source.as_ref())
+            && let Some(root) = restorer.prebuilt_pid(image.job.pid)
+        {
+            let ties = self.machine.transition(self.migration, Role::Destination);
+            self.proxy_intent = ties
+                .intend_arrival([restorer.first(), root], image, source)
+                .map_err(pmig_proto::system_error("the record of the relay"))?;
+        }
+        Ok(())
     }
 }

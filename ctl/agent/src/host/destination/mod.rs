@@ -51,6 +51,7 @@ use pmig_sys::kernel::Kernel;
 use pmig_ties::forwarding::takeover::TakeoverGuard;
 use pmig_ties::homecoming::AwaitedDeputy;
 use pmig_ties::homefs::LinkedClient;
+use pmig_ties::transition::ProxyIntent;
 use pmig_vessels::spawn_options::SpawnOptions;
 use std::io;
 use std::os::fd::AsFd;
@@ -201,6 +202,7 @@ pub(crate) struct HostDestination {
     /// The deputy whose place they take.
     pub(crate) deputy: Option<AwaitedDeputy>,
     takeover: TakeoverGuard,
+    proxy_intent: Option<ProxyIntent>,
     pub(crate) copies: StagedFiles,
     /// Set if the survey has needed private copies.
     pub(crate) private_copies: Option<Fetcher>,
@@ -323,6 +325,7 @@ impl Destination for HostDestination {
                 Precopied::Pages(0)
             }
         };
+        self.intend_proxy()?;
         self.wait_for_home()?;
         Ok(precopied)
     }

@@ -146,6 +146,7 @@ impl HostDestination {
             vessels,
             deputy: None,
             takeover,
+            proxy_intent: None,
             copies,
             ahead: Arc::new(saved.unwrap_or_default()),
             precopy_failure: None,

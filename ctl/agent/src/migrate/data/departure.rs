@@ -178,10 +178,10 @@ impl DataDeparture {
             .try_for_each(|rounds| rounds.wait(|| {}).map(drop))
     }
 
-    /// Keeps this host from starting the frozen workload. It precedes the commit point.
-    pub(crate) fn fence(&mut self) -> Result<(), Failure> {
+    /// Keeps this host from starting the workload, unless that stays.
+    pub(crate) fn fence(&self) -> Result<(), Failure> {
         self.guard
-            .iter_mut()
+            .iter()
             .try_for_each(DepartureGuard::fence)
             .map_err(system_error("the fence"))
     }

@@ -7,6 +7,7 @@ use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Destination;
 use crate::machine::Parked;
+use crate::machine::Thawed;
 use crate::migrate::destination::DestinationRun;
 use crate::shared::doubt;
 use crate::shared::doubt::Doubt;
@@ -163,8 +164,10 @@ impl DestinationRun<'_> {
             *told.get_or_init(|| link.send(&running).is_ok())
         };
         // Ties and forwarded clients wait for the source's kill, which must not wait for syncs, systemd or an engine.
-        let runs = |thawed_at_ns| {
-            tell(thawed_at_ns, false);
+        let runs = |thawed: Thawed| {
+            if !thawed.has_missing_pages {
+                tell(thawed.at_ns, false);
+            }
         };
         let outcome = self.phases.run(Phase::Thaw, |_| {
             doubt.run_within(agent, DECISION_LIMIT, &runs)

@@ -127,6 +127,7 @@ impl SourceRun<'_> {
             },
             cancel,
             leaves_behind: tuning.strategy.leaves_behind,
+            fence: &|| self.data.fence(),
             judge: &judge,
             group: self.group,
         };

@@ -129,10 +129,6 @@ impl SourceRun<'_> {
             survey.memory_bytes,
             &survey.records,
         );
-        self.phases.run(Phase::Rebuild, |_| {
-            // Its flush overlaps the destination's work.
-            self.data.fence()?;
-            link.receive(limit)
-        })
+        self.phases.run(Phase::Rebuild, |_| link.receive(limit))
     }
 }

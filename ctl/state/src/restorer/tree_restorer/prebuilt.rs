@@ -366,6 +366,11 @@ impl TreeRestorer {
         Ok(())
     }
 
+    /// Returns the host PID of the prebuilt vessel that has `pid`.
+    pub fn prebuilt_pid(&self, pid: u32) -> Option<u32> {
+        Some(self.prebuilt.vessels.get(&pid)?.vessel.pid())
+    }
+
     /// Returns the prebuilt vessel with this PID.
     pub(super) fn claim(&mut self, pid: u32) -> Option<NewVessel> {
         let one = self.prebuilt.vessels.remove(&pid)?;
