@@ -114,6 +114,7 @@ def sample(seed: int, count: int) -> None:
 
 def known_faults() -> None:
     on_source = [("crash", "precopy"), ("kill", "commit"), ("restart", "transfer"), ("stop", "capture"), ("crash", "capture"), ("kill", "thaw")]
+    on_source.append(("restart", "commit"))
     play([*(Trial(act, phase, True) for act, phase in on_source), Trial("kill", "thaw", False), Trial("restart", "release", False)])
 
 

@@ -240,7 +240,7 @@ impl DepartureGuard {
         }
     }
 
-    /// Fences the workload on disk, before the decision is journaled. A rollback repeats a start that this has prevented.
+    /// Fences the frozen workload on disk, before the decision is journaled.
     pub fn fence(&self) -> io::Result<()> {
         self.0
             .workloads

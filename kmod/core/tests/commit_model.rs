@@ -40,7 +40,7 @@ enum Copy {
 /// What an agent is about to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Step {
-    /// Before the freeze. The source closes its fence, and the destination records `ready` and its proxy.
+    /// Before the freeze. The destination records `ready` and its proxy.
     Intend,
     /// Source: waits until the destination is ready. Destination: builds the copy.
     Begin,
@@ -211,9 +211,6 @@ impl Hosts {
         match (role, self.of(role).step) {
             (Role::Source, Step::Intend) if !is_connected => self.settle(role, Deed::TakeBack),
             (Role::Source, Step::Intend) if self.destination.step == Step::Intend => return None,
-            (Role::Source, Step::Intend) if !self.source.unit.is_fenced => {
-                self.source.unit.is_fenced = true;
-            }
             (Role::Source, Step::Intend) => {
                 (self.source.copy, self.source.step) = (Copy::Frozen, Step::Begin);
             }
@@ -232,6 +229,7 @@ impl Hosts {
             }
             (Role::Source, Step::Begin) if self.is_ready && self.source.relay == Relay::Absent => {
                 self.source.relay = Relay::Planned;
+                self.source.unit.is_fenced = true;
             }
             (Role::Source, Step::Begin) if self.is_ready => {
                 self.source.copy = Copy::Committed;

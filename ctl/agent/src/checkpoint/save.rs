@@ -119,9 +119,6 @@ pub(crate) trait Membership {
     /// Returns when the group is to be frozen.
     fn await_freeze(&self) -> Result<(), Failure>;
 
-    /// See [`Freeze::fence`].
-    fn fence(&self) -> Result<(), Failure>;
-
     /// Passes the commit point for the frozen processes in `records`, whose checkpoint is on storage, and ends them.
     fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure>;
 }
@@ -393,7 +390,6 @@ impl Save<'_> {
             cancel: self.cancel,
             leaves_behind: None,
             group: self.group.map_or(&alone, Membership::group),
-            fence: &|| self.group.map_or(Ok(()), Membership::fence),
             judge: &|Captured { records, risks, .. }| {
                 let mut obstacles = agent.machine.admit(records)?;
                 obstacles.extend_from_slice(risks);

@@ -22,8 +22,6 @@ pub(crate) struct Freeze<'a> {
     pub(crate) cancel: &'a Cancel,
     /// See [`Source::capture`].
     pub(crate) leaves_behind: Option<u64>,
-    /// Keeps this host from starting the workload. The commit needs that on disk, and the pause should not wait for it.
-    pub(crate) fence: &'a dyn Fn() -> Result<(), Failure>,
     /// Refuses the frozen processes, whose state may have changed since the survey.
     pub(crate) judge: &'a dyn Fn(&Captured) -> Result<(), Failure>,
     /// The migrations whose processes are frozen, captured and thawed together with these.
@@ -50,8 +48,6 @@ impl Freeze<'_> {
         let mut retries = Retries::of_freeze(self.listing_limit);
         loop {
             source.wait_until_idle()?;
-            self.agree(true)?;
-            (self.fence)()?;
             // No member is frozen while another still gets ready.
             self.agree(true)?;
             let (frozen_at, limit) = (realtime_ns(), limit()?);

@@ -258,17 +258,15 @@ impl Membership for Part<'_> {
         })
     }
 
-    fn fence(&self) -> Result<(), Failure> {
-        let _turn = lock(&self.shared.fencing);
-        self.member
-            .kept()
-            .with_fences(|fence| fence.close(Fenced::Arriving))
-            .map_err(system_error("the fence"))
-    }
-
     fn commit(&self, source: Box<dyn Source>, records: &[u8]) -> Result<(), Failure> {
         let (shared, store) = (self.shared, &self.shared.agent.checkpoints);
         lock(&shared.frozen).push(own_tree(records)?);
+        let turn = lock(&shared.fencing);
+        self.member
+            .kept()
+            .with_fences(|fence| fence.close(Fenced::Arriving))
+            .map_err(system_error("the fence"))?;
+        drop(turn);
         self.group()
             .lead(self.index, self.cancel, || shared.draft_commit())?;
         let stop = Stop {

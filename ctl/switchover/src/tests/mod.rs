@@ -232,7 +232,7 @@ impl Host {
 
     /// Returns what an attempt finds in the staging directory of the first item.
     fn basis(&self) -> io::Result<String> {
-        let mut guard = self.workloads.stage(random_id()?, &self.workload, "a")?;
+        let guard = self.workloads.stage(random_id()?, &self.workload, "a")?;
         let directory = guard.directories()?.remove(0).expect("staged");
         files(Path::new(&procfs::path::own_fd(directory.as_raw_fd())))
     }

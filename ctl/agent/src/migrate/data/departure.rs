@@ -178,7 +178,8 @@ impl DataDeparture {
             .try_for_each(|rounds| rounds.wait(|| {}).map(drop))
     }
 
-    /// Keeps this host from starting the workload, unless that stays.
+    /// Keeps this host from starting the frozen workload. It directly precedes the commit point: a restart that meets the fence
+    /// is skipped, and systemd forgets that when it unloads the unit.
     pub(crate) fn fence(&self) -> Result<(), Failure> {
         self.guard
             .iter()

@@ -91,6 +91,7 @@ impl SourceRun<'_> {
         let mut decided = false;
         let committed = self.phases.run(Phase::Commit, |_| {
             self.data.verify()?;
+            self.data.fence()?;
             cancel.seal()?;
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));

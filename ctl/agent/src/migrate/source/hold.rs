@@ -127,7 +127,6 @@ impl SourceRun<'_> {
             },
             cancel,
             leaves_behind: tuning.strategy.leaves_behind,
-            fence: &|| self.data.fence(),
             judge: &judge,
             group: self.group,
         };
