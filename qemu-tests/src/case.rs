@@ -117,6 +117,15 @@ impl Case {
         self
     }
 
+    /// Like [`Self::counting`], for each of two [stock servers](crate::stock).
+    pub fn counting_servers(mut self) -> Self {
+        self.shape = Shape {
+            guests: 2,
+            ..self.shape.counting()
+        };
+        self.stock()
+    }
+
     /// Needs the distribution's own init, and so the packages with their units.
     pub fn systemd(mut self) -> Self {
         self.shape.mode = Mode::Systemd;

@@ -251,7 +251,13 @@ impl Spec {
         let (accel, cpu) = (self.accel.argument(), self.accel.processor(&self.cpu));
         args(&["-machine", machine, "-accel", accel, "-cpu", &cpu]);
         if self.accel == Accel::Counting {
-            args(&["-icount", "shift=2,sleep=off"]);
+            // A guest that skipped its idle time would give up on the other.
+            let sleep = if self.mode == Mode::Stock {
+                "on"
+            } else {
+                "off"
+            };
+            args(&["-icount", &format!("shift=2,sleep={sleep}")]);
         }
         args(&[
             "-smp",

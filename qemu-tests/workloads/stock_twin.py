@@ -492,7 +492,7 @@ def failures() -> None:
 def waits() -> None:
     """Prints the longest wait of a client of redis with 30 MiB, under `pmigctl reboot --via` and under `systemctl reboot`.
 
-    The journals of the server, the twin and the spare follow, as a profile.
+    The steps that the server, the twin and the spare have logged follow, as a profile.
     """
     for host in (SERVER, SPARE):
         run(host, "echo PMIG_LOG=pmig=info >>/etc/default/pmig && systemctl restart pmig-agent")
@@ -510,7 +510,13 @@ def waits() -> None:
         print(f"RESULT {name}: {longest_wait(way):.1f} s")
         if name == "twin":
             show = f"journalctl --merge --quiet --since @{since} --output short-unix"
-            print(*sorted((run(SERVER, show) + "\n" + run(SPARE, show)).splitlines()), sep="\n")
+            frozen_at = None
+            for line in sorted({line for host in (SERVER, SPARE) for line in run(host, show).splitlines() if line[:1].isdigit()}):
+                time, _, rest = line.partition(" ")
+                frozen_at = float(time) if "the freeze begins" in rest else frozen_at
+                if frozen_at and (" INFO " in rest or "Reloading" in rest):
+                    print(f"RESULT {float(time) - frozen_at:6.2f} s {rest.split()[0]}: {rest.rpartition(' INFO ')[2][-80:]}")
+                frozen_at = None if "the thaw begins" in rest else frozen_at
 
 
 if __name__ == "__main__":

@@ -225,8 +225,8 @@ def bind_mounts_arrive():
     remove("docker", 1)
 
 
-def move_from(source: int) -> dict:
-    _, report = try_pmigctl(source, f"migrate container:docker/box node{2 - source} 2>/dev/null")
+def move_from(source: int, options: str = "") -> dict:
+    _, report = try_pmigctl(source, f"migrate {options} container:docker/box node{2 - source} 2>/dev/null")
     assert "error" not in report and "container-remains" not in codes(report), report
     has_nothing("docker", source)
     return report

@@ -17,6 +17,17 @@ const DAEMONS: [&str; 6] = [
     "caddy",
 ];
 
+/// Counts what the pause of `subject` consists of.
+fn counted(subject: &str, name: &str) -> Case {
+    scenario(
+        &format!("pause_waits_for_no_more: of {subject}"),
+        &format!("stock_delays.py {name}"),
+    )
+    .counting_servers()
+    .needs(Need::Optimized)
+    .timeout(1800)
+}
+
 pub(super) fn cases() -> Vec<Case> {
     let census = DAEMONS.map(|daemon| {
         scenario(
@@ -46,15 +57,12 @@ pub(super) fn cases() -> Vec<Case> {
         .thorough()
     });
     let others = [
-        scenario(
-            "pause_waits_for_no_more: of a service with data and hooks",
-            "stock_delays.py services",
-        )
-        .timeout(1200),
-        scenario(
-            "pause_waits_for_no_more: of a container with a volume",
-            "stock_delays.py container",
+        counted(
+            "a service with data and hooks, and a group of them",
+            "services",
         ),
+        counted("a container with a volume", "container"),
+        counted("a server with six of Debian's services", "server").census_guest(),
         scenario(
             "untouched_files_arrive: the pause with 10,000 in a volume, and with one",
             "stock_pauses.py volume 10000 1",

@@ -52,7 +52,11 @@ fn main() -> Result<ExitCode> {
 fn listen(rig: &Rig, socket: &Path) -> Result<()> {
     ensure!(UnixStream::connect(socket).is_err(), "they are up already");
     children::end_on_signals()?;
-    let builder = Builder::new(Shape::default().stock())
+    let shape = match std::env::var_os("PMIG_COUNT") {
+        Some(_) => Shape::default().counting(),
+        None => Shape::default(),
+    };
+    let builder = Builder::new(shape.stock())
         .guests(std::env::var("PMIG_SERVERS").map_or(Ok(2), |count| count.parse())?)
         .memory_mib(std::env::var("PMIG_MIB").map_or(Ok(1024), |size| size.parse())?);
     let cluster = &builder.logs(rig.fresh_logs("servers")?).boot()?;
