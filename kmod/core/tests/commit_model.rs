@@ -229,13 +229,15 @@ impl Hosts {
             }
             (Role::Source, Step::Begin) if self.is_ready && self.source.relay == Relay::Absent => {
                 self.source.relay = Relay::Planned;
-                self.source.unit.is_fenced = true;
             }
             (Role::Source, Step::Begin) if self.is_ready => {
                 self.source.copy = Copy::Committed;
                 self.source.step = Step::Note;
             }
             (Role::Source, Step::Begin) if !is_connected => self.settle(role, Deed::TakeBack),
+            (Role::Source, Step::Note) if !self.source.unit.is_fenced => {
+                self.source.unit.is_fenced = true;
+            }
             (Role::Source, Step::Note) => {
                 self.source.noted = Some(State::Committed);
                 self.source.step = Step::Wait;

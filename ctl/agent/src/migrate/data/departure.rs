@@ -178,8 +178,8 @@ impl DataDeparture {
             .try_for_each(|rounds| rounds.wait(|| {}).map(drop))
     }
 
-    /// Keeps this host from starting the frozen workload. It directly precedes the commit point: a restart that meets the fence
-    /// is skipped, and systemd forgets that when it unloads the unit.
+    /// Keeps this host from starting the parked workload. It follows the last check for a restart, which would meet the fence at
+    /// the rollback: systemd forgets a skipped start when it unloads the unit.
     pub(crate) fn fence(&self) -> Result<(), Failure> {
         self.guard
             .iter()

@@ -6,6 +6,7 @@ use crate::journal::Entry;
 use crate::machine::Parked;
 use crate::machine::Source;
 use crate::migrate::driver;
+use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::roll_back;
 use crate::migrate::source::Decided;
@@ -91,13 +92,17 @@ impl SourceRun<'_> {
         let mut decided = false;
         let committed = self.phases.run(Phase::Commit, |_| {
             self.data.verify()?;
-            self.data.fence()?;
             cancel.seal()?;
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
             driver::commit(source, &mut parked, || {
+                let fenced = self.data.fence();
                 self.data.keep();
+                fenced.map_err(|failure| Unrecorded {
+                    failure,
+                    may_exist: false,
+                })?;
                 group.record(&agent.journal, (migration, entry.clone()))
             })?;
             decided = true;
