@@ -35,9 +35,16 @@ fn bitmap<const WORDS: usize>(
         let beyond = first.saturating_add(WORD_BITS).saturating_sub(calls);
         // A call is always allowed only if each filter of the path always allows it.
         let inherited = parent.and_then(|parent| parent.get(index).copied());
-        let wanted = inherited.unwrap_or(usize::MAX) & usize::MAX.checked_shr(beyond as u32).unwrap_or(0);
-        let bit = |call: &u32| 1usize.checked_shl(call.wrapping_sub(first as u32)).unwrap_or(0);
-        let unfiltered = compat::UNFILTERED_CALLS.iter().filter(|_| arch == seccomp::NATIVE);
+        let wanted =
+            inherited.unwrap_or(usize::MAX) & usize::MAX.checked_shr(beyond as u32).unwrap_or(0);
+        let bit = |call: &u32| {
+            1usize
+                .checked_shl(call.wrapping_sub(first as u32))
+                .unwrap_or(0)
+        };
+        let unfiltered = compat::UNFILTERED_CALLS
+            .iter()
+            .filter(|_| arch == seccomp::NATIVE);
         *word = (wanted & unfiltered.fold(0, |all, call| all | bit(call)))
             | seccomp::allowed_among(program, first as u32, wanted as u64, arch) as usize;
     }
