@@ -78,8 +78,8 @@ def delays(act: Callable[[], object], members: int) -> tuple[dict[str, list[str]
                 now = min(max(float(time), begin), end)
                 idle += now - idle_since if idle_since else 0
                 idle_since = None if tid == "0" else now
-            # The older threads have periodic work, and the data must be flushed.
-            elif begin <= float(time) < end and tid not in older[host] and thread != "data":
+            # The older threads have periodic work, the data must be flushed, and a member that is thawed may sleep.
+            elif begin <= float(time) < end and tid not in older[host] and thread != "data" and (event in KINDS or float(time) < (end, min(thawed))[host]):
                 found[KINDS.get(event, "sleeps")].append(f"node{host + 1} {float(time) - begin:.3f} {thread} {rest.rpartition(') ')[2]}")
         instructions.append((end - begin - idle) / SECONDS_PER_MILLION_INSTRUCTIONS)
     return found, instructions
@@ -140,7 +140,7 @@ def server() -> None:
     run(0, f"systemctl start {units}")
     until(0, "! pgrep -x debian-start")
     pids = [main_pid(0, name) for name in SERVER]
-    expect("a server", 9, 10000, lambda: migrate(0, f"{SKEW} {units}"), len(SERVER))
+    expect("a server", 9, 620, lambda: migrate(0, f"{SKEW} {units}"), len(SERVER))
     migrate(1, f"{SKEW} {units}")
     for name, pid in zip(SERVER, pids, strict=True):
         runs_only_on(0, name, pid)
