@@ -69,11 +69,11 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 /// A victim, its options, and how many flushes, programs and sleeps its pause has. Two flushes are of the journals, and one is of
-/// the copy of its log. A job of a shell executes its proxy.
+/// the copy of its log.
 const DELAYS: [(&str, &str, [usize; 3]); 4] = [
     ("size=16", "--home=never", [3, 0, 0]),
     ("size=16", "--home=always", [2, 0, 0]),
-    ("size=16 foreground=1", "", [2, 1, 0]),
+    ("size=16 foreground=1", "", [2, 0, 0]),
     ("size=1 each=1 processes=16", "--home=never", [3, 0, 0]),
 ];
 

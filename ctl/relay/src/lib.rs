@@ -73,9 +73,7 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
     let fd = std::env::var(DEPUTY_VARIABLE).ok();
     let fd = fd.and_then(|text| text.parse().ok());
     let fd = fd.ok_or_else(|| io::Error::other("only the pmig agent starts this program"))?;
-    let last = std::env::var(program::LAST_FD_VARIABLE).map_or(Ok(0), |text| text.parse());
-    let ([own, spare], inherited, forker) =
-        startup.keep_only(fd, last.map_err(io::Error::other)?)?;
+    let ([own, spare], forker) = startup.keep_only(fd)?;
     // The user's other processes, which may be more confined, must not ptrace it. Nor does it dump core.
     nix::sys::prctl::set_dumpable(false)?;
     failure::linger_on_panic(false);
@@ -96,8 +94,7 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
         (mailbox, Setup::Resumed(state), files) => deputy(mailbox, *state, files, false),
         (mailbox, Setup::Proxy(setup), files) => {
             failure::linger_on_panic(true);
-            proxy::run(mailbox, *setup, files, inherited)
-                .or_else(|error| failure::linger(&error, true))
+            proxy::run(mailbox, *setup, files).or_else(|error| failure::linger(&error, true))
         }
         (mailbox, Setup::Files(setup), files) => {
             // A client that stays would block every access to its mounts.

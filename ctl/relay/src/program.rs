@@ -44,8 +44,6 @@ use std::time::Duration;
 
 /// Where the package installs the program. A copy beside `pmigctl` is preferred.
 pub(crate) const INSTALLED: &str = "/usr/libexec/pmig/pmig-relay";
-/// The variable that names the last fd that a proxy inherits in order to close it after the thaw.
-pub const LAST_FD_VARIABLE: &str = "PMIG_LAST_FD";
 /// The `comm` of a proxy.
 pub(crate) const PROXY: &std::ffi::CStr = c"pmig-proxy";
 /// The `comm` of a deputy's successor.

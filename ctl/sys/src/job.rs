@@ -200,32 +200,22 @@ impl Startup {
         Self(())
     }
 
-    /// Closes all inherited file descriptors but `fd`, which becomes 3, and those from 5 to `last`. Fds 0 to 2 and 4 get an
-    /// eventfd, so that no other file takes their numbers. Returns fds 3 and 4, and the others that it has kept.
-    pub fn keep_only(
-        self,
-        fd: RawFd,
-        last: u32,
-    ) -> io::Result<([OwnedFd; 2], Vec<OwnedFd>, Forker)> {
-        let last = last.clamp(4, RawFd::MAX as u32 - 1);
-        // SAFETY: by the invariant of `Startup` nothing owns these file descriptors. Fds 3 and 4 are open, and so are those
-        // for which `F_GETFD` succeeds.
+    /// Closes all inherited file descriptors but `fd`, which becomes 3. Fds 0 to 2 and 4 get an eventfd, so that no other
+    /// file takes their numbers. Returns fds 3 and 4.
+    pub fn keep_only(self, fd: RawFd) -> io::Result<([OwnedFd; 2], Forker)> {
+        // SAFETY: by the invariant of `Startup` nothing owns these file descriptors. Fds 3 and 4 are open.
         unsafe {
             check_errno(libc::dup2(fd, 3).into())?;
             libc::close_range(0, 2, 0);
-            libc::close(4);
-            if fd != 3 {
-                libc::close(fd);
-            }
-            libc::close_range(last + 1, u32::MAX, 0);
+            libc::close_range(4, u32::MAX, 0);
             check_errno(libc::eventfd(0, libc::EFD_NONBLOCK).into())?;
             for number in [1, 2, 4] {
                 check_errno(libc::dup2(0, number).into())?;
             }
-            let kept =
-                (5..=last as RawFd).filter(|number| libc::fcntl(*number, libc::F_GETFD) >= 0);
-            let own = |number| OwnedFd::from_raw_fd(number);
-            Ok(([3, 4].map(own), kept.map(own).collect(), Forker(())))
+            Ok((
+                [3, 4].map(|number| OwnedFd::from_raw_fd(number)),
+                Forker(()),
+            ))
         }
     }
 }

@@ -119,6 +119,12 @@ pub fn device(terminal: BorrowedFd<'_>) -> io::Result<u32> {
     unsafe { request(terminal, ioctl::TIOCGDEV, 0) }
 }
 
+/// Returns the index of a pty master in its devpts instance.
+pub fn index(master: BorrowedFd<'_>) -> io::Result<u32> {
+    // SAFETY: the request writes an `unsigned int`.
+    unsafe { request(master, ioctl::TIOCGPTN, 0) }
+}
+
 /// Allows the slave of a new pty master to be opened.
 pub fn unlock(master: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the request reads an `int`.

@@ -36,7 +36,7 @@ use pmig_relay::mailbox::Signs;
 use pmig_relay::poll;
 use pmig_relay::program;
 use pmig_relay::spec::Origin;
-use pmig_resources::engine::proxy::StartedProxy;
+use pmig_resources::engine::proxy::Proxy;
 use pmig_resources::ties::capture::Duty;
 use pmig_resources::ties::deputy::DeputyPlan;
 use pmig_sys::exit_watch::ExitWatch;
@@ -289,18 +289,17 @@ impl Transition {
         Ok((record, origin))
     }
 
-    /// On the destination, before the freeze: writes what [`Self::arrive`] will, if the `helper` becomes the proxy and the
-    /// processes do not change.
+    /// On the destination, before the freeze: writes what [`Self::arrive`] will, if the processes do not change.
     pub fn intend_arrival(
         &self,
-        [helper, root]: [u32; 2],
+        [proxy, root]: [u32; 2],
         image: &TiesImage,
         source: &PeerAddress,
     ) -> io::Result<Option<ProxyIntent>> {
         let Some(table) = self.table.clone().filter(|_| !image.state.is_severed) else {
             return Ok(None);
         };
-        let (record, _) = self.proxy_record([helper, root], image, source)?;
+        let (record, _) = self.proxy_record([proxy, root], image, source)?;
         let intent = ProxyIntent { table, record };
         intent.record.write(intent.table.directory(), true)?;
         Ok(Some(intent))
@@ -309,7 +308,7 @@ impl Transition {
     /// On the destination, before the module commits. `root` is the host PID of the process that has the deputy.
     pub fn arrive(
         &self,
-        (proxy, root): (&StartedProxy, u32),
+        (proxy, root): (&Proxy, u32),
         image: &TiesImage,
         source: &PeerAddress,
         intent: Option<&ProxyIntent>,
@@ -318,7 +317,7 @@ impl Transition {
         if image.state.is_severed {
             return Ok(());
         }
-        let (record, origin) = self.proxy_record([proxy.pid, root], image, source)?;
+        let (record, origin) = self.proxy_record([proxy.process.pid(), root], image, source)?;
         mailbox::send(proxy.mailbox.as_fd(), &Order::Keep(Some(origin)), &[])?;
         let table = self.table()?;
         // Once the journal says that the process runs here, only this record can tell its deputy of a crash.

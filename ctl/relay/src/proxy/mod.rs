@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The proxy: the parent of a migrated process that has a deputy, and the other end of its relayed files.
 //!
-//! It is the restore helper after an `execveat`. So it leads the session that stands for the process's session at home,
+//! It is the first vessel after an `execveat`, and has forked the restore helper. So it leads the session that stands for the process's session at home,
 //! has the relayed terminal as its controlling terminal, and keeps the job's process group from being orphaned. It runs as
 //! root, and acts only on its own descendants and files.
 
@@ -52,8 +52,6 @@ use std::time::Instant;
 
 /// How long a drained home node may be unreachable before terminal output that waits for it is set aside.
 const DRAINED_LIMIT: Duration = Duration::from_secs(5);
-/// How long after the commit the inherited files stay open at most.
-const INHERITED_LIMIT: Duration = Duration::from_secs(1);
 
 /// How far the proxy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,21 +84,11 @@ struct Proxy {
     unlinked_at: Option<Instant>,
     /// Whether this host is shutting down, so that the deputy cannot be waited for.
     is_terminating: bool,
-    /// Served files of the processes. Each close is a `FUSE_FLUSH`, which is kept out of the pause.
-    inherited: Vec<OwnedFd>,
-    /// When they are closed if no order has followed the commit. Until then, a new `flock` would outlive the job's `close`.
-    close_by: Option<Instant>,
 }
 
 /// Runs as a proxy.
-pub(crate) fn run(
-    mailbox: Mailbox,
-    setup: ProxySetup,
-    files: Vec<OwnedFd>,
-    inherited: Vec<OwnedFd>,
-) -> io::Result<()> {
+pub(crate) fn run(mailbox: Mailbox, setup: ProxySetup, files: Vec<OwnedFd>) -> io::Result<()> {
     prctl::set_name(PROXY)?;
-    prctl::set_child_subreaper(true)?;
     let ProxySetup { job, state, .. } = setup;
     let mut files = files.into_iter();
     let mut next = || files.next().ok_or(io::ErrorKind::InvalidData);
@@ -122,8 +110,6 @@ pub(crate) fn run(
         is_drained: state.is_drained,
         unlinked_at: None,
         is_terminating: false,
-        inherited,
-        close_by: None,
     };
     for (spec, flow) in state.channels {
         if matches!(spec.endpoint, Endpoint::Listener { .. }) {
@@ -172,8 +158,7 @@ impl Proxy {
             let signals = poll::entry(self.signals.as_fd(), libc::POLLIN);
             let mut entries = vec![self.mailbox.entry(), signals];
             entries.extend(self.detached.entries());
-            let timeouts = [probe, self.spill_output(), self.close_inherited()];
-            let timeout = timeouts.into_iter().flatten().min();
+            let timeout = probe.into_iter().chain(self.spill_output()).min();
             let stepped = self.channels.step(&mut entries, timeout);
             // Returning would close the files.
             let arrived = stepped.unwrap_or_else(|error| failure::linger(&error, true));
@@ -192,15 +177,6 @@ impl Proxy {
             }
             self.finish();
         }
-    }
-
-    /// Closes the inherited files if that is due. Returns when it will be.
-    fn close_inherited(&mut self) -> Option<Duration> {
-        let left = self.close_by?.checked_duration_since(Instant::now());
-        if left.is_none() {
-            (self.inherited, self.close_by) = (Vec::new(), None);
-        }
-        left
     }
 
     fn has_order(&self) -> bool {
@@ -367,7 +343,6 @@ impl Proxy {
     fn sever(&mut self) {
         self.phase = Phase::Severed;
         self.listeners.clear();
-        self.inherited.clear();
         self.children
             .set_foreground(self.channels.controlling(), true);
         for mut channel in self.channels.take() {
@@ -410,10 +385,6 @@ impl Proxy {
     }
 
     fn obey(&mut self) {
-        // The link follows the thaw, and a further migration begins with an order too.
-        if self.phase != Phase::Restoring {
-            self.inherited.clear();
-        }
         match self.mailbox.next() {
             Some((Order::Link, Some(socket))) => {
                 self.channels.stream.attach(socket);
@@ -425,7 +396,6 @@ impl Proxy {
             Some((Order::Keep(origin), _)) if self.phase == Phase::Restoring => {
                 self.origin = origin;
                 self.phase = Phase::Relaying;
-                self.close_by = Some(Instant::now() + INHERITED_LIMIT);
             }
             Some((Order::Sever, _)) if self.phase != Phase::Severed => self.sever(),
             Some((Order::Describe { pause }, Some(socket))) => self.describe(socket, pause),

@@ -29,6 +29,8 @@ pub struct SpawnOptions {
     pub boottime_offset: i64,
     /// Directory of the cgroup (v2) to start in. Defaults to the agent's.
     pub cgroup: Option<PathBuf>,
+    /// Where the proxy goes from there, unless that is the scope of an arrival. Defaults to the agent's.
+    pub proxy_cgroup: Option<PathBuf>,
     /// The PID namespace to use.
     pub place: PidNamespaceMode,
     /// The namespaces to start in. Defaults to the host's. The spawning thread must have entered their view.
@@ -45,6 +47,7 @@ impl Default for SpawnOptions {
             monotonic_offset: 0,
             boottime_offset: 0,
             cgroup: None,
+            proxy_cgroup: None,
             place: PidNamespaceMode::Auto,
             surroundings: None,
             hull: None,

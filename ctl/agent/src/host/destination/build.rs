@@ -6,6 +6,7 @@ use crate::host::common::failure;
 use crate::host::common::found;
 use crate::host::common::reports;
 use crate::host::destination::build_error;
+use crate::host::destination::cgroups;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::machine::Captured;
@@ -196,6 +197,9 @@ impl HostDestination {
         self.vessels.restorer.clear();
         if let Some(group) = &self.options.cgroup {
             cgroup::restore::remove(tree, group);
+        }
+        if self.scope.is_none() {
+            self.scope = cgroups::proxy_scope(tree, &mut self.options)?;
         }
         let mut restorer = TreeRestorer::spawn(tree, &self.options)
             .map_err(failure(FailureCode::RestoreFailed))?;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Creates the cgroups of incoming processes and of their proxy. Under systemd neither is left in the agent's.
 
-use crate::host::destination::HostDestination;
 use crate::policy::Allowance;
 use pmig_image::tree::Tree;
 use pmig_proto::system_error;
@@ -36,7 +35,7 @@ pub(super) fn prepare_scope(
     options: &mut SpawnOptions,
 ) -> Result<Option<PreparedCgroup>, Failure> {
     if options.cgroup.is_some() || tree.container.is_some() {
-        return proxy_scope(tree);
+        return proxy_scope(tree, options);
     }
     let scope = PreparedCgroup::for_arrival(tree);
     let scope = scope.map_err(system_error("cannot create a scope for the processes"))?;
@@ -44,24 +43,16 @@ pub(super) fn prepare_scope(
     Ok(scope)
 }
 
-fn proxy_scope(tree: &Tree) -> Result<Option<PreparedCgroup>, Failure> {
-    match tree.ties.of_job() {
-        Some(_) => {
-            PreparedCgroup::for_proxy().map_err(system_error("cannot create a scope for the proxy"))
-        }
-        None => Ok(None),
+/// Creates a scope for the proxy, if the tree has one.
+pub(super) fn proxy_scope(
+    tree: &Tree,
+    options: &mut SpawnOptions,
+) -> Result<Option<PreparedCgroup>, Failure> {
+    if tree.ties.of_job().is_none() {
+        return Ok(None);
     }
-}
-
-impl HostDestination {
-    /// Tells the restorer where the proxy goes. That scope exists already, unless the survey had no ties.
-    pub(super) fn prepare_proxy_cgroup(&mut self) -> Result<(), Failure> {
-        if self.scope.is_none() && self.deputy.is_none() {
-            self.scope = proxy_scope(&self.tree)?;
-        }
-        if let Some(scope) = &self.scope {
-            self.vessels.restorer.set_proxy_cgroup(scope.directory());
-        }
-        Ok(())
-    }
+    let scope = PreparedCgroup::for_proxy();
+    let scope = scope.map_err(system_error("cannot create a scope for the proxy"))?;
+    options.proxy_cgroup = scope.as_ref().map(|own| own.directory().to_owned());
+    Ok(scope)
 }

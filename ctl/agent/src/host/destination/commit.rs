@@ -13,7 +13,6 @@ use pmig_files::undo_log::UndoLog;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
-use pmig_resources::engine::proxy::StartedProxy;
 use pmig_resources::undo;
 use pmig_runtime::runtime::Entries;
 use pmig_state::capture::leftovers::Leftovers;
@@ -41,6 +40,7 @@ impl HostDestination {
             mut restorer,
         } = self.vessels;
         let (pids, staged) = (restorer.pids(&self.tree), std::mem::take(restorer.staged()));
+        let deferred_close = restorer.take_deferred_close();
         restorer.release();
         self.takeover.keep();
         if let Some(deputy) = self.deputy {
@@ -77,6 +77,7 @@ impl HostDestination {
                 self.spare,
                 self.scope,
                 self.arrival.container,
+                deferred_close,
             ))),
         })
     }
@@ -84,7 +85,6 @@ impl HostDestination {
     /// Makes all that the processes need outlive this agent, and commits the session.
     fn hand_over(&mut self, undo_log: &mut UndoLog, ties: &Transition) -> Result<(), Failure> {
         let restorer = &mut self.vessels.restorer;
-        let proxy = restorer.proxy();
         let job = self
             .machine
             .job(None, &self.tree, |index| restorer.pid(index));
@@ -112,7 +112,7 @@ impl HostDestination {
         restorer
             .hand_over(&self.tree, undo_log)
             .map_err(failure(FailureCode::RestoreFailed))?;
-        self.record_relays(proxy.as_ref(), ties)
+        self.record_relays(ties)
             .map_err(pmig_proto::system_error("the record of the relay"))?;
         let VesselSession {
             kernel, session, ..
@@ -125,7 +125,7 @@ impl HostDestination {
     }
 
     /// Records the homefs client and the proxy.
-    fn record_relays(&self, proxy: Option<&StartedProxy>, ties: &Transition) -> io::Result<()> {
+    fn record_relays(&self, ties: &Transition) -> io::Result<()> {
         let (restorer, pid) = (&self.vessels.restorer, self.pid());
         if let Some((client, table)) = self.linked_client.as_ref().zip(self.machine.ties.as_ref()) {
             let all = self.tree.processes.iter().enumerate();
@@ -134,7 +134,7 @@ impl HostDestination {
                 .collect();
             client.keep(table, pid, &members)?;
         }
-        let Some((proxy, image)) = proxy.zip(self.tree.ties.image.as_ref()) else {
+        let Some((proxy, image)) = restorer.proxy().zip(self.tree.ties.image.as_ref()) else {
             return Ok(());
         };
         let root = self
@@ -151,11 +151,12 @@ impl HostDestination {
     pub(super) fn intend_proxy(&mut self) -> Result<(), Failure> {
         let restorer = &self.vessels.restorer;
         if let Some((image, source)) = self.tree.ties.of_job().zip(self.source.as_ref())
+            && let Some(proxy) = restorer.proxy()
             && let Some(root) = restorer.prebuilt_pid(image.job.pid)
         {
             let ties = self.machine.transition(self.migration, Role::Destination);
             self.proxy_intent = ties
-                .intend_arrival([restorer.first(), root], image, source)
+                .intend_arrival([proxy.process.pid(), root], image, source)
                 .map_err(pmig_proto::system_error("the record of the relay"))?;
         }
         Ok(())

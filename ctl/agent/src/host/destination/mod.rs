@@ -379,7 +379,6 @@ impl Destination for HostDestination {
         for connection in postcopy {
             self.connect(connection);
         }
-        self.prepare_proxy_cgroup()?;
         let failed = failure(FailureCode::RestoreFailed);
         let VesselSession {
             kernel,

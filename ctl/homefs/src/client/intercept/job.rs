@@ -120,10 +120,10 @@ pub(super) fn user_of(tid: u32) -> io::Result<FileUser> {
     })
 }
 
-/// Returns whether a task is in the network namespace of this host, and is not the proxy.
+/// Returns whether a task is in the network namespace of this host.
 pub(super) fn shares_network(tid: u32) -> io::Result<bool> {
     let of = |task: String| fs::metadata(procfs::path::ns(task, "net")).map(|own| own.ino());
-    Ok(of(tid.to_string())? == of(procfs::path::SELF.to_owned())? && !program::is_proxy(tid)?)
+    Ok(of(tid.to_string())? == of(procfs::path::SELF.to_owned())?)
 }
 
 impl Job {
@@ -219,6 +219,6 @@ impl Job {
                 return Ok(true);
             }
         }
-        program::is_proxy(tid)
+        Ok(false)
     }
 }

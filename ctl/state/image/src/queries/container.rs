@@ -65,7 +65,7 @@ impl Tree {
         self.container.is_some() && self.system_container().is_none()
     }
 
-    /// Returns whether the restore helper of these processes could become their proxy.
+    /// Returns whether the first vessel of these processes could become their proxy.
     pub fn can_have_proxy(&self) -> bool {
         let is_apart =
             self.network.is_some() || self.user_namespace.is_some() || !self.mounts.is_empty();

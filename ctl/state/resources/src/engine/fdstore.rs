@@ -3,7 +3,7 @@
 //! until they [install](crate::fdtable::restore::install) their own.
 
 use crate::engine::needs::Needs;
-use crate::engine::proxy::PendingProxy;
+use crate::engine::proxy::ProxyChannels;
 use crate::engine::states::States;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
@@ -59,8 +59,8 @@ pub struct FdStore {
     /// Host-wide objects that were created.
     pub created: CleanupList,
 
-    /// What the restore helper needs to become the proxy, if the tree has ties.
-    pub proxy: Option<PendingProxy>,
+    /// Set if the tree has a proxy, until that gets them.
+    pub proxy: Option<ProxyChannels>,
 }
 
 impl FdStore {
@@ -81,7 +81,7 @@ impl FdStore {
 
     /// Returns the restore helper's fds of the home node's read-only files that may stay open for a moment after the thaw, as
     /// after a `fork`.
-    pub fn served_read_only(&self, tree: &Tree) -> Vec<u32> {
+    pub(crate) fn served_read_only(&self, tree: &Tree) -> Vec<u32> {
         const NOTICED: u32 = open::WRITE | open::UNLINKED | open::LOCKED | open::WRITE_LEASE;
         let is_plain =
             |of: &&OpenFile| of.kind() == FileKind::Regular && of.file.flags.get() & NOTICED == 0;
@@ -123,7 +123,7 @@ pub struct FileRestorer<'a> {
 
     pub(crate) created: RefCell<CleanupList>,
 
-    pub(crate) proxy: RefCell<Option<PendingProxy>>,
+    pub(crate) proxy: RefCell<Option<ProxyChannels>>,
 
     /// Index of a process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,

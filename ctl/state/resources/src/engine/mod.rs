@@ -2,6 +2,7 @@
 //! What resources and drivers share: the [`resource::Resource`] trait, and the fdstore.
 
 pub(crate) mod cause;
+pub mod deferred_close;
 pub mod demands;
 pub(crate) mod fd_passing;
 pub mod fdstore;

@@ -6,6 +6,15 @@ use pmig_vessels::batch::BATCH;
 use std::collections::HashSet;
 use std::path::Path;
 
+/// What a proxy must have from its start.
+#[derive(Clone, Copy, Debug)]
+pub struct ProxyNeeds {
+    /// The PID that keeps `getppid()` from changing, or 0 for any.
+    pub pid: u32,
+    /// Whether the processes inherit their controlling terminal from it.
+    pub has_terminal: bool,
+}
+
 /// The sum of those needs.
 #[derive(Debug, Default)]
 pub struct Needs {
@@ -19,10 +28,8 @@ pub struct Needs {
     pub(crate) fd_limit: u64,
     /// Temporary helper processes.
     pub helpers: usize,
-    /// The PID that it should have, or 0 for any.
-    pub helper_pid: u32,
-    /// Whether the processes inherit their controlling terminal from it.
-    pub helper_terminal: bool,
+    /// Set if its parent becomes the proxy.
+    pub proxy: Option<ProxyNeeds>,
     /// The pty indices that must be free in its devpts instance.
     pub ptys: Vec<u32>,
     /// Whether the processes must be restored one after another.

@@ -54,8 +54,7 @@ impl Resource for TiesResource {
 
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.fds += ties::restore::limit(tree);
-        needs.helper_pid = ties::restore::proxy_pid(tree);
-        needs.helper_terminal = ties::restore::has_proxy_terminal(tree);
+        needs.proxy = ties::restore::proxy_needs(tree);
     }
 
     fn stages(&self) -> &'static [Stage] {
@@ -68,7 +67,6 @@ impl Resource for TiesResource {
             }),
             AdmitPlan(|tree, _, found| admit_bound_sockets(tree, found)),
             CheckHost(check_host),
-            RestorePrebuild(|tree, restore| ties::restore::open_proxy_terminal(restore, tree)),
             OpenChannels(|restorer| {
                 match (restorer.tree.ties.of_job(), &restorer.tree.ties.place) {
                     (Some(image), Some(place)) => ties::restore::inherit(restorer, image, place),

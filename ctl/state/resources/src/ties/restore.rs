@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Gives the processes their relayed files, and turns the restore helper into their proxy.
+//! Gives the processes their relayed files, and their proxy the other ends.
 
 use crate::engine::fd_passing::give;
 use crate::engine::fd_passing::make_mailbox;
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
-use crate::engine::proxy::PendingProxy;
+use crate::engine::needs::ProxyNeeds;
+use crate::engine::proxy::open_master;
+use crate::engine::proxy::ProxyChannels;
+use crate::engine::proxy::ProxyTerminal;
 use crate::engine::stage::Restore;
 use crate::inet::conntrack::plain;
 use crate::ties::endpoints;
@@ -22,8 +25,6 @@ use pmig_image::data;
 use pmig_image::ties::DeputyPlace;
 use pmig_image::ties::TiesImage;
 use pmig_image::tree::Tree;
-use pmig_relay::mailbox;
-use pmig_relay::program;
 use pmig_relay::setup::ProxySetup;
 use pmig_relay::setup::Setup;
 use pmig_relay::spec::ChannelId;
@@ -31,7 +32,6 @@ use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_sys::net;
 use pmig_sys::net::rights;
-use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_vessels::opener::access;
 use pmig_vessels::opener::status_flags;
@@ -45,12 +45,15 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
-/// Returns the PID that the restore helper should have, so that `getppid()` does not change; 0 for any.
-pub(crate) fn proxy_pid(tree: &Tree) -> u32 {
-    let image = tree.ties.image.as_ref();
-    let image = image.filter(|image| image.has_parent && tree.ties.place.is_none());
-    let root = image.and_then(|image| tree.processes.get(tree.place_of(image.job.pid)?));
-    root.map_or(0, |root| root.process.parent_pid.get())
+/// Returns `None` if the tree has no proxy.
+pub(crate) fn proxy_needs(tree: &Tree) -> Option<ProxyNeeds> {
+    let image = tree.ties.of_job().filter(|_| tree.ties.place.is_none())?;
+    let root = tree.place_of(image.job.pid).filter(|_| image.has_parent);
+    Some(ProxyNeeds {
+        pid: root.map_or(0, |index| tree.processes[index].process.parent_pid.get()),
+        has_terminal: image.leader == 0
+            && image.channels().any(|spec| spec.endpoint.is_controlling()),
+    })
 }
 
 /// Returns the number of file descriptors that the restore helper needs for ties, besides one for each open file.
@@ -66,10 +69,10 @@ fn failed() -> impl FnOnce(io::Error) -> VesselError {
     VesselError::agent("create the relayed files")
 }
 
-/// Creates the relayed files in the fdstore, and puts all that the proxy needs into its mailbox.
+/// Creates the relayed files in the fdstore, and the channels of the proxy.
 pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(), VesselError> {
     let (own_end, mailbox) = make_mailbox(restorer)?;
-    let (network, ends) = make_ends(restorer, image)?;
+    let (network, mut ends) = make_ends(restorer, image)?;
     let ends_of = |id| ends.get(&id).ok_or(io::ErrorKind::NotFound);
     let open_files = || {
         let (mut files, relayed) = (Vec::new(), image.files_by_channel());
@@ -90,62 +93,38 @@ pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(),
                 files.push((one.file, file));
             }
         }
-        io::Result::Ok((program::open()?, files))
+        io::Result::Ok(files)
     };
-    let (program, files) = open_files().map_err(failed())?;
+    let files = open_files().map_err(failed())?;
     let controlling = image.channels().find(|spec| spec.endpoint.is_controlling());
-    let controlling = controlling.and_then(|spec| ends.get(&spec.id));
+    let controlling = controlling
+        .filter(|_| image.leader != 0)
+        .and_then(|spec| ends.get(&spec.id));
     let mut given: Vec<_> = files.iter().map(|(_, file)| file.as_fd()).collect();
     given.extend(controlling.map(|ends| ends.process.as_fd()));
-    given.push(program);
     let mut numbers = give(restorer, (mailbox.as_fd(), own_end), &given)?.into_iter();
     for ((id, _), number) in files.iter().zip(&mut numbers) {
         restorer.keep(*id, number);
     }
-    let terminal = controlling.and_then(|_| numbers.next());
-    let program = numbers.next().ok_or(VesselError::Incomplete(Kind::Ties))?;
-    let mut list = List::new();
-    // Processes that a temporary helper forks must become its children too.
-    list.call(
-        "become a subreaper",
-        libc::SYS_prctl,
-        args![libc::PR_SET_CHILD_SUBREAPER, 1],
-    );
-    if let Some(slave) = terminal.filter(|_| image.leader == 0) {
-        list.call(
-            "take the controlling terminal",
-            libc::SYS_ioctl,
-            args![slave, TIOCSCTTY, 0],
-        );
-    }
-    restorer.restore_helper.run(&list)?;
-    let send_setup = || {
-        let mut files = vec![mailbox.as_fd()];
-        files.extend(network.as_ref().map(AsFd::as_fd));
-        let mut identities = Vec::new();
-        for spec in image.channels() {
-            let ends = ends_of(spec.id)?;
-            identities.push(ends.identity(&spec.endpoint)?);
-            if let Some(own) = &ends.proxy {
-                files.push(own.as_fd());
-                files.extend(spec.is_on_demand().then(|| ends.process.as_fd()));
-            }
+    *restorer.states.get_mut() = LeadersTerminal(numbers.next());
+    let (has_network, mut identities) = (network.is_some(), Vec::new());
+    let mut files = Vec::from_iter(network);
+    for spec in image.channels() {
+        let ends = ends.remove(&spec.id);
+        let ends = ends.ok_or(VesselError::Incomplete(Kind::Ties))?;
+        identities.push(ends.identity(&spec.endpoint).map_err(failed())?);
+        if let Some(own) = ends.proxy {
+            files.push(own);
+            files.extend(spec.is_on_demand().then_some(ends.process));
         }
-        let setup = ProxySetup {
-            job: image.job,
-            state: image.state.clone(),
-            identities,
-            has_network: network.is_some(),
-        };
-        mailbox::send(mailbox.as_fd(), &Setup::Proxy(Box::new(setup)), &files)
-    };
-    send_setup().map_err(failed())?;
-    restorer.proxy.replace(Some(PendingProxy {
-        mailbox,
-        own_end,
-        program,
-        terminal,
+    }
+    let setup = Setup::Proxy(Box::new(ProxySetup {
+        job: image.job,
+        state: image.state.clone(),
+        identities,
+        has_network,
     }));
+    restorer.proxy.replace(Some(ProxyChannels { setup, files }));
     Ok(())
 }
 
@@ -212,7 +191,7 @@ fn make_ends(
                     .then(|| restorer.states.take::<ProxyTerminal>().0);
                 let master = opened
                     .flatten()
-                    .map_or_else(|| open_master(restorer.restore_helper, false), Ok)?;
+                    .map_or_else(|| new_master(restorer.restore_helper), Ok)?;
                 endpoints::pty(master, termios, window, uid)
             }
             // A socket with another user's credentials could be passed to a daemon that believes them.
@@ -284,50 +263,17 @@ fn by_network(inet: Vec<&ChannelSpec>) -> Vec<Vec<&ChannelSpec>> {
     networks
 }
 
-/// Returns whether the processes inherit their controlling terminal from the proxy.
-pub(crate) fn has_proxy_terminal(tree: &Tree) -> bool {
-    let image = tree.ties.image.as_ref().filter(|image| image.leader == 0);
-    image.is_some_and(|image| image.channels().any(|spec| spec.endpoint.is_controlling()))
-}
-
-/// Gives the restore helper that terminal before the freeze, if `survey` has one.
-pub(crate) fn open_proxy_terminal(restore: &Restore<'_>, survey: &Tree) -> Result<(), VesselError> {
-    let master = has_proxy_terminal(survey).then(|| open_master(restore.helper, true));
-    restore.store.states.get_mut::<ProxyTerminal>().0 = master.transpose()?;
-    Ok(())
-}
-
-/// Opens a pty master in the devpts instance that the processes see.
-fn open_master(helper: &Vessel, is_controlling: bool) -> Result<OwnedFd, VesselError> {
-    let mut list = List::new();
-    let path = list.path(b"/dev/ptmx");
-    let how = libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK;
-    let opened = list.call(
-        "open a pseudo terminal",
-        libc::SYS_openat,
-        args![libc::AT_FDCWD, path, how, 0],
-    );
-    if is_controlling {
-        list.call(
-            "take the controlling terminal",
-            libc::SYS_ioctl,
-            args![opened, TIOCSCTTY, 0],
-        );
-    }
-    let number = helper.run(&list)?.of(opened) as u32;
-    let master = process::copy_descriptor((helper.pid(), number)).map_err(failed())?;
-    helper.call("close a terminal", libc::SYS_close, args![number])?;
+fn new_master(helper: &Vessel) -> Result<OwnedFd, VesselError> {
+    let (fd, master) = open_master(helper)?;
+    helper.call("close a terminal", libc::SYS_close, args![fd])?;
     Ok(master)
 }
 
 /// Returns the fd of the relayed controlling terminal, if the process `pid` leads its session.
 fn terminal_of(tree: &Tree, pid: u32, store: &FdStore) -> Option<u32> {
     let image = tree.ties.image.as_ref()?;
-    store
-        .proxy
-        .as_ref()?
-        .terminal
-        .filter(|_| image.leader == pid)
+    let terminal = store.states.get::<LeadersTerminal>().0;
+    terminal.filter(|_| image.leader == pid)
 }
 
 /// Gives the new session leader `pid` the relayed controlling terminal, if that is its own.
@@ -378,9 +324,9 @@ pub(crate) fn give_terminal(
     restore.vessel(index)?.run(&list).map(drop)
 }
 
-/// The master of the controlling terminal that the restore helper has got before the freeze.
+/// The restore helper's fd of the relayed controlling terminal, if one of the processes leads its session.
 #[derive(Default)]
-pub(crate) struct ProxyTerminal(Option<OwnedFd>);
+struct LeadersTerminal(Option<u32>);
 
 #[cfg(test)]
 mod tests {

@@ -28,12 +28,12 @@ pub(crate) fn is_self_contained(image: &Image) -> bool {
     image.sharing == Sharing::new_zeroed() && image.apart.is_empty()
 }
 
-/// Returns whether the restore helper has from its start all that the processes inherit, except files and the proxy's terminal.
+/// Returns whether the restore helper has from its start all that the processes inherit, except files.
 fn is_plain(tree: &Tree) -> bool {
     let has_namespaces = !tree.inner_numbers.is_empty()
         || !tree.spaces.is_empty()
         || match tree.container {
-            // Its engine has created the others. The proxy's terminal would be opened by its init.
+            // Its engine has created the others. Its init would have to take the terminal of its channels.
             Some(_) => tree.place_of(1).is_none() || tree.ties.of_job().is_some(),
             None => {
                 tree.place_of(1).is_some()

@@ -107,6 +107,7 @@ impl TreeRestorer {
         let slots = slots(tree, &needs);
         let size = control::stub_size(slots);
         let places = layout::places(tree, size);
+        let pid = needs.proxy.map_or(0, |proxy| proxy.pid);
         let mut last = VesselError::NoGap { size };
         for address in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
             let own = HelperNamespaces {
@@ -115,9 +116,12 @@ impl TreeRestorer {
                 is_init: index_of_init(tree).is_some(),
                 outer_child: if inside { plan::outer_child(tree) } else { 0 },
             };
-            match spawn::spawn(slots, *address, own, needs.helper_pid, options) {
+            match spawn::spawn(slots, *address, own, pid, options) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
+                    if needs.proxy.is_some() {
+                        restorer.start_proxy(tree, &needs, options)?;
+                    }
                     for run in stage!(RestoreSpawned) {
                         run(tree, &mut restorer.context(), options, inside)?;
                     }
@@ -168,8 +172,9 @@ impl TreeRestorer {
             store: FdStore::default(),
             needs: Needs::default(),
             group: options.cgroup.clone().filter(|own| !is_for_arrival(own)),
-            proxy_cgroup: None,
-
+            proxy: None,
+            has_terminal: false,
+            deferred_close: None,
             users: None,
             unlisted: Vec::new(),
             notes: Vec::new(),
@@ -196,8 +201,11 @@ impl TreeRestorer {
         if !self.own.pid_namespace && needs.taken_pty().is_some() {
             return Err(outgrown("a new pty has an index that is in use here"));
         }
-        if self.prebuilt.has_terminal && !needs.helper_terminal {
-            return Err(outgrown("it has given up its terminal"));
+        if self.proxy.as_ref().map(|_| self.has_terminal) != needs.proxy.map(|own| own.has_terminal)
+        {
+            return Err(outgrown(
+                "its ties or its controlling terminal have changed",
+            ));
         }
         let needed = plan::numbers(tree)
             .into_iter()

@@ -18,7 +18,6 @@ use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use pmig_files::staging::StagedFiles;
 use pmig_files::undo_log::UndoLog;
 use pmig_host::error::VesselError;
-use pmig_host::process::cgroup_directory;
 use pmig_image::parallel;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
@@ -26,10 +25,11 @@ use pmig_image::tree::Uses;
 use pmig_memory::contents;
 use pmig_memory::staged::StagedMemory;
 use pmig_resources::codec::encode;
+use pmig_resources::engine::deferred_close::DeferredClose;
 use pmig_resources::engine::fdstore::FdStore;
 use pmig_resources::engine::fdstore::FileRestorer;
 use pmig_resources::engine::needs::Needs;
-use pmig_resources::engine::proxy::StartedProxy;
+use pmig_resources::engine::proxy::Proxy;
 use pmig_resources::engine::rendezvous::Participant;
 use pmig_resources::engine::stage::ModuleRecords;
 use pmig_resources::engine::stage::PendingSocket;
@@ -61,7 +61,6 @@ use std::collections::VecDeque;
 use std::io::Read;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,9 +112,10 @@ pub struct TreeRestorer {
     needs: Needs,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's or stands in for it.
     group: Option<PathBuf>,
-    /// Where the proxy goes from `group`. Defaults to the agent's cgroup.
-    proxy_cgroup: Option<PathBuf>,
-
+    proxy: Option<Proxy>,
+    /// Whether the proxy has a controlling terminal.
+    has_terminal: bool,
+    deferred_close: Option<DeferredClose>,
     /// The user namespace that the processes will be in, if that is not the host's.
     users: Option<PreparedUserNamespace>,
     /// Processes that are not yet registered with the module.
@@ -245,7 +245,6 @@ impl TreeRestorer {
             &self.needs,
             states.clone(),
         );
-        self.prebuilt.has_terminal = false;
         let store = std::mem::take(&mut self.prebuilt.files)
             .claim(&files)
             .and_then(|ids| {
@@ -342,20 +341,18 @@ impl TreeRestorer {
             return Err(VesselError::Incomplete(Kind::Apart));
         }
         stage!(RestoreInstalled).try_for_each(|run| run(tree, &mut self.context()))?;
-        match &self.store.proxy {
-            Some(proxy) => {
-                let deferred = self.store.served_read_only(tree);
-                proxy.start(
-                    &self.restore_helper,
-                    self.proxy_cgroup()?.as_deref(),
-                    &deferred,
-                )?
-            }
-            None => self.restore_helper.exit()?,
-        }
         let recalled = self.recalled.and_then(|pid| tree.place_of(pid));
-        if let Some(init) = index_of_init(tree).or(recalled) {
-            self.node(init)?.reap(&self.restore_helper)?;
+        let parent = index_of_init(tree).or(recalled);
+        // One of the processes could adopt it.
+        if parent.is_none() {
+            self.deferred_close = DeferredClose::of(&self.restore_helper, tree, &self.store)?;
+        }
+        self.restore_helper.exit()?;
+        if let Some((proxy, channels)) = self.proxy.as_ref().zip(self.store.proxy.take()) {
+            proxy.set_up(channels, &self.needs)?;
+        }
+        if let Some(parent) = parent {
+            self.node(parent)?.reap(&self.restore_helper)?;
         }
         for (index, image) in tree.processes.iter().enumerate() {
             if tree.is_init(image.pid()) {
@@ -371,11 +368,6 @@ impl TreeRestorer {
 
     /// Restores the remaining state, after all pages have arrived and [`TreeRestorer::settle`] has run.
     pub fn finish(&mut self, tree: &Tree) -> Result<(), VesselError> {
-        // The proxy starts meanwhile. Until it has, it holds open files, which locks and watches would notice.
-        let has_locks = has_locks(tree);
-        if has_locks {
-            self.wait_for_proxy()?;
-        }
         stage!(RestorePrivileged).try_for_each(|run| run(tree, &mut self.context()))?;
         if are_independent(tree, &self.needs) {
             self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
@@ -391,35 +383,18 @@ impl TreeRestorer {
             }
         }
         stage!(RestoreLimits).try_for_each(|run| run(tree, &mut self.context()))?;
-        if !has_locks {
-            self.wait_for_proxy()?;
-        }
+        self.proxy.as_ref().map_or(Ok(()), Proxy::wait)?;
         stage!(RestoreWatches).try_for_each(|run| run(tree, &mut self.context()))
     }
 
-    fn wait_for_proxy(&self) -> Result<(), VesselError> {
-        let proxy = self.store.proxy.as_ref();
-        proxy.map_or(Ok(()), |proxy| proxy.wait(&self.restore_helper))
+    /// Returns the proxy, if the tree has ties. It is killed with the vessels.
+    pub fn proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref()
     }
 
-    /// Sets the cgroup for the proxy, if it must leave that of the processes so that theirs is still theirs alone.
-    pub fn set_proxy_cgroup(&mut self, directory: &Path) {
-        self.proxy_cgroup = Some(directory.to_owned());
-    }
-
-    fn proxy_cgroup(&self) -> Result<Option<PathBuf>, VesselError> {
-        let agents = || cgroup_directory(std::process::id());
-        let moves = self.group.is_some();
-        let found = moves.then(|| self.proxy_cgroup.clone().map_or_else(agents, Ok));
-        found
-            .transpose()
-            .map_err(VesselError::agent("read the cgroup of the agent"))
-    }
-
-    /// Takes the proxy after [`TreeRestorer::finish`], if the tree has ties. It is killed with the vessels.
-    pub fn proxy(&mut self) -> Option<StartedProxy> {
-        let pending = self.store.proxy.take();
-        pending.map(|proxy| proxy.started(&self.restore_helper))
+    /// Takes what has to be dropped after the thaw.
+    pub fn take_deferred_close(&mut self) -> Option<DeferredClose> {
+        self.deferred_close.take()
     }
 
     /// Returns what the resources are given at a stage of the restore.
@@ -459,6 +434,8 @@ impl TreeRestorer {
         Some(&self.restore_helper)
             .filter(is_own)
             .inspect(|helper| helper.kill());
+        self.deferred_close = None;
+        self.proxy.take().inspect(|proxy| proxy.process.kill());
         self.store.created.remove();
         let deadline = Deadline::after(EXIT_TIMEOUT);
         for vessel in all() {
@@ -494,7 +471,9 @@ impl TreeRestorer {
         {
             note("the exit signal of the process becomes SIGCHLD");
         }
-        if ![0, self.restore_helper.own_pid()].contains(&self.needs.helper_pid) {
+        if let Some((proxy, needs)) = self.proxy.as_ref().zip(self.needs.proxy)
+            && ![0, proxy.process.own_pid()].contains(&needs.pid)
+        {
             note("getppid() changes: the parent's PID is in use on the destination");
         }
     }
@@ -556,14 +535,6 @@ impl TreeRestorer {
         self.released = true;
         self.store.created.release();
     }
-}
-
-/// Returns whether the tree holds any file lock or lease.
-fn has_locks(tree: &Tree) -> bool {
-    let holds = |image: &Image| {
-        !image.locks.is_empty() || image.apart.iter().any(|one| !one.locks.is_empty())
-    };
-    !tree.detached_locks.is_empty() || tree.processes.iter().any(holds)
 }
 
 impl Drop for TreeRestorer {

@@ -59,8 +59,6 @@ pub(super) struct Prebuilt {
     pub(super) file_ids: HashMap<u32, u32>,
     /// The file mappings, by PID on the source.
     pub(super) mappings: HashMap<u32, Vec<Vma>>,
-    /// Whether the restore helper has a controlling terminal.
-    pub(super) has_terminal: bool,
 }
 
 impl Prebuilt {
@@ -213,7 +211,6 @@ impl TreeRestorer {
         }
         grow_fd_table(&self.restore_helper, self.needs.limit())?;
         stage!(RestorePrebuild).try_for_each(|run| run(survey, &mut self.context()))?;
-        self.prebuilt.has_terminal = self.needs.helper_terminal;
         forks
             .into_iter()
             .try_for_each(|(fork, image)| self.prebuild_vessel(survey, fork, image))
@@ -284,9 +281,8 @@ impl TreeRestorer {
         if self.prebuilt.vessels.is_empty() {
             return suits;
         }
-        let is_usable = suits.is_ok() && self.prebuilt.has_terminal == self.needs.helper_terminal;
         let kept = forks::early(tree, plan, |fork, _| {
-            is_usable
+            suits.is_ok()
                 && self
                     .prebuilt
                     .vessels
