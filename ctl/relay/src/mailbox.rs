@@ -123,6 +123,8 @@ pub enum Order {
     Forward(Vec<Forwarded>),
     /// To the forwarder at home: exit once all connections have ended.
     Retire,
+    /// To a file client: the processes run, so it may do what would have lengthened their pause.
+    Thawed,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

@@ -215,6 +215,11 @@ impl LinkedClient {
         mailbox::send(self.client.process.mailbox.as_fd(), &Order::Frozen, &[])
     }
 
+    /// See [`Order::Thawed`].
+    pub fn note_thaw(&self) -> io::Result<()> {
+        mailbox::send(self.client.process.mailbox.as_fd(), &Order::Thawed, &[])
+    }
+
     /// Before the processes are committed. `pid` is the first one's, and `members` are the own and the host PID of each.
     pub fn keep(&self, table: &TieTable, pid: u32, members: &[(u32, u32)]) -> io::Result<()> {
         // At home they need no stand-ins.

@@ -231,6 +231,7 @@ impl Machine for HostMachine {
             postcopy_receiver,
             departing: None,
             ties: self.transition(session.migration, session.role.into()),
+            file_client: None,
             tracked: Vec::new(),
             late_clients: None,
             unrecorded: None,

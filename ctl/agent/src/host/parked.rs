@@ -44,6 +44,7 @@ use pmig_switchover::Workloads;
 use pmig_sys::deadline::Deadline;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
+use pmig_ties::homefs::LinkedClient;
 use pmig_ties::transition::Transition;
 use std::fmt::Debug;
 use std::io;
@@ -124,6 +125,8 @@ pub(crate) struct HostParked {
     pub(crate) departing: Option<DepartingProcesses>,
     /// Their relay, if they have ties.
     pub(crate) ties: Transition,
+    /// Their homefs client, if this agent has started it.
+    pub(crate) file_client: Option<LinkedClient>,
     /// Their dirty trackers, which collapse huge pages again if they stay.
     pub(crate) tracked: Vec<PrecopyProcess>,
     /// What is no longer needed, but takes too long to drop during the downtime.
@@ -266,6 +269,9 @@ impl Parked for HostParked {
             at_ns: thawed_at,
             has_missing_pages: self.postcopy_receiver.is_some(),
         });
+        if let Some(Err(error)) = self.file_client.take().map(|own| own.note_thaw()) {
+            tracing::warn!(%error, "the homefs client does not hear of the thaw");
+        }
         placement::confirm(&mut self.undo_log);
         // It holds the gate at which `exec` and the health checks of a container wait.
         self.spent = None;
@@ -280,7 +286,7 @@ impl Parked for HostParked {
 
     fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure> {
         PrecopyProcess::release(std::mem::take(&mut self.tracked));
-        self.spent = None;
+        (self.spent, self.file_client) = (None, None);
         if let Some((id, _)) = &self.supervisor.left_container {
             // If this agent dies, the next one removes the container.
             self.undo_log.doom(id.clone());

@@ -69,7 +69,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::thread;
 
-/// Listed at the start, so that searching `PATH` and starting a program need no home node.
+/// Listed after the thaw, so that searching `PATH` and starting a program need no home node.
 const LISTED_AHEAD: [&str; 8] = [
     "etc",
     "usr/bin",
@@ -183,7 +183,11 @@ impl Client {
         self.call(caller, (request, context), &[], sequel);
     }
 
+    /// Not before the commit, since a listing is kept for good.
     pub(super) fn list_ahead(&mut self) {
+        if self.interceptor.is_none() || self.origin.is_none() {
+            return;
+        }
         for path in LISTED_AHEAD {
             // After an error it is listed when it is needed.
             self.list(0, path.as_bytes().to_vec(), Box::new(|_, _| {}));

@@ -437,7 +437,10 @@ impl Client {
                 }
                 // The server may have been suspended.
                 self.ask_for_leases();
+                // The last agent may have died before the thaw.
+                self.list_ahead();
             }
+            Some((Order::Thawed, _)) => self.list_ahead(),
             Some((Order::Direct(_), Some(socket))) => self.stream.attach_direct(socket),
             Some((Order::Frozen, _)) => self.frozen_at = Some(Instant::now()),
             Some((Order::Keep(origin), _)) => {
@@ -445,7 +448,6 @@ impl Client {
                 self.ask_for_leases();
                 if let Some(own) = self.interceptor.clone().filter(|_| self.origin.is_some()) {
                     own.commit();
-                    self.list_ahead();
                 }
             }
             Some((Order::Intercept, Some(listener))) => {

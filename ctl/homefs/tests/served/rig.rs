@@ -266,6 +266,7 @@ impl Rig {
             &rig.client,
             &Order::Keep(setup.twin.is_none().then_some(origin)),
         );
+        order(&rig.client, &Order::Thawed);
         // Its answer follows those orders.
         match rig.starter {
             Some(_) => assert!(rig

@@ -69,6 +69,7 @@ impl HostDestination {
             postcopy_receiver: self.postcopy_receiver,
             departing: None,
             ties,
+            file_client: self.linked_client,
             tracked: Vec::new(),
             spent: Some(Box::new((
                 self.streams,

@@ -89,6 +89,7 @@ impl HostSource {
             postcopy_receiver: None,
             departing: Some(departing),
             ties,
+            file_client: None,
             tracked,
             spent: Some(Box::new((streams, shmem, self.files.deltas, self.survey))),
         })
