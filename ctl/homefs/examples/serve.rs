@@ -6,9 +6,17 @@
 //! serve SERVER CLIENT UID COMMAND     the first two are builds of pmig-relay
 //! ```
 
+#[expect(dead_code, reason = "the protocol needs a part")]
+#[path = "../src/credentials.rs"]
+mod credentials;
+#[path = "../tests/served/lessor.rs"]
+mod lessor;
 #[expect(dead_code, reason = "the tests use the rest")]
 #[path = "../tests/served/link.rs"]
 mod link;
+#[expect(dead_code, reason = "the link needs a part")]
+#[path = "../src/protocol.rs"]
+mod protocol;
 #[expect(dead_code, reason = "the tests use the rest")]
 #[path = "../tests/served/rig.rs"]
 mod rig;

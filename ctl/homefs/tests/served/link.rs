@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Stands in for the two agents and their network: copies frames, late or not at all, and counts them.
 
+use crate::lessor;
+use crate::lessor::Lessor;
+use crate::protocol::NO_REPLY;
 use pmig_relay::frame::Frame;
 use pmig_relay::frame::Kind;
 use pmig_relay::frame::Notice;
@@ -27,10 +30,16 @@ pub(crate) struct State {
     /// The messages of the client, and the bytes of the server.
     pub(crate) requests: usize,
     pub(crate) answered_bytes: usize,
+    /// The requests that have an answer.
+    pub(crate) round_trips: usize,
     /// What either end has reported.
     pub(crate) failures: Vec<String>,
     /// Whether the server has closed a link.
     pub(crate) is_closed_by_server: bool,
+    /// See [`Link::grant_leases`].
+    lessor: Option<Lessor>,
+    /// The frames for the client, each with when it is due.
+    answers: Option<mpsc::Sender<(Instant, Vec<u8>)>>,
 }
 
 #[derive(Default)]
@@ -45,6 +54,23 @@ impl Link {
         let result = work(&mut self.state.0.lock().expect("a lock"));
         self.state.1.notify_all();
         result
+    }
+
+    /// Leases each directory that is listed again. It must precede the only [`Self::connect`], and may be repeated.
+    pub(crate) fn grant_leases(&self) {
+        self.with(|state| state.lessor.get_or_insert_default().is_granting = true);
+    }
+
+    /// Recalls the leases. Returns a test of whether the client has returned them.
+    pub(crate) fn recall_leases(&self) -> impl Fn() -> bool {
+        let epoch = |state: &mut State| state.lessor.as_ref().map(|own| own.epoch);
+        let before = self.with(|state| {
+            let frame = state.lessor.as_mut().expect("leases").recall();
+            let answers = state.answers.as_ref().expect("a link");
+            answers.send((Instant::now(), frame)).expect("sent");
+            epoch(state)
+        });
+        move || self.with(epoch) != before
     }
 
     pub(crate) fn cut(&self) {
@@ -65,11 +91,18 @@ impl Link {
     fn copy(&self, from: &UnixStream, to: &UnixStream, is_request: bool) {
         let [from, mut to] = [from, to].map(|socket| socket.try_clone().expect("a copy"));
         let ((sender, frames), shared) = (mpsc::channel(), self.state.clone());
+        if !is_request {
+            self.with(|state| state.answers = state.lessor.as_ref().map(|_| sender.clone()));
+        }
         thread::spawn(move || {
             let mut from = BufReader::new(from);
             while let Ok(frame) = Frame::read(&mut from) {
-                let (mut state, mut bytes) =
-                    (shared.0.lock().expect("a lock"), frame.bytes().to_vec());
+                let mut state = shared.0.lock().expect("a lock");
+                let mut bytes = match &mut state.lessor {
+                    Some(lessor) if is_request => lessor.pass_request(&frame),
+                    Some(lessor) => lessor.pass_answer(&frame),
+                    None => frame.bytes().to_vec(),
+                };
                 if let Some(Notice::Failed(text)) = frame.notice() {
                     state.failures.push(text);
                 }
@@ -77,6 +110,8 @@ impl Link {
                     state.answered_bytes += bytes.len();
                 } else if frame.kind() == Kind::Message {
                     state.requests += 1;
+                    let id = lessor::request(&frame).map(|(id, ..)| id);
+                    state.round_trips += usize::from(id.is_some_and(|id| id != NO_REPLY));
                     if std::mem::take(&mut state.garbles_hello) {
                         *bytes.last_mut().expect("a variant") = 0x7f;
                     }

@@ -2,8 +2,11 @@
 //! Programs in a served directory, through this host's FUSE. All these tests need root.
 
 mod caching;
+mod costs;
 mod lease;
+mod lessor;
 mod link;
+mod listings;
 mod locks;
 mod mappings;
 mod names;
@@ -16,6 +19,14 @@ mod stalls;
 mod stand_ins;
 mod view;
 mod writes;
+
+// The link reads and writes messages.
+#[expect(dead_code, reason = "the protocol needs a part")]
+#[path = "../../src/credentials.rs"]
+mod credentials;
+#[expect(dead_code, reason = "the link needs a part")]
+#[path = "../../src/protocol.rs"]
+mod protocol;
 
 use crate::link::Link;
 use crate::rig::Rig;

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the work of a visitor costs in requests.
+
+use crate::Served;
+use std::fs;
+use std::io::BufRead;
+use std::io::BufReader;
+use std::io::Write;
+
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    /// The messages to the server, and those of them that it answers.
+    messages: usize,
+    round_trips: usize,
+    /// The requests of the client's kernel, and the notifications to it.
+    fuse_requests: usize,
+    notifications: usize,
+    /// The client's calls of `write` and its kin. Most wake another thread.
+    writes: usize,
+}
+
+impl Served {
+    fn cost_so_far(&self) -> Cost {
+        let (mut fuse_requests, mut notifications, mut all_writes) = (0, 0, 0);
+        let tasks = fs::read_dir(format!("/proc/{}/task", self.client.pid)).expect("listed");
+        // The first thread reads the link. Of the others only one reads, and those that notify only write.
+        for (index, task) in tasks.enumerate() {
+            let text = fs::read_to_string(task.expect("a task").path().join("io")).expect("read");
+            let [reads, writes] = ["syscr: ", "syscw: "].map(|key| {
+                let count = text.lines().find_map(|line| line.strip_prefix(key));
+                count.expect("a field").parse::<usize>().expect("a number")
+            });
+            all_writes += writes;
+            fuse_requests += if index == 0 { 0 } else { reads };
+            notifications += if reads == 0 { writes } else { 0 };
+        }
+        self.link.with(|link| Cost {
+            messages: link.requests,
+            round_trips: link.round_trips,
+            fuse_requests,
+            notifications,
+            writes: all_writes,
+        })
+    }
+
+    /// Runs Python's `setup`, and returns the cost of each of the `steps` after it.
+    fn costs<const N: usize>(&self, setup: &str, steps: [&str; N]) -> [Cost; N] {
+        let pause = "\nprint(flush=True); input()\n";
+        let program = format!(
+            "import os, shutil\n{setup}{pause}{}{pause}",
+            steps.join(pause)
+        );
+        let mut child = self.spawn(&format!("exec python3 -Ic \"{program}\""));
+        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let mut input = child.stdin.take().expect("a pipe");
+        let mut pause = || {
+            lines.next().expect("no failure").expect("a line");
+            let cost = self.cost_so_far();
+            input.write_all(b"\n").expect("written");
+            cost
+        };
+        let mut last = pause();
+        let all = steps.map(|_| {
+            let now = pause();
+            let before = std::mem::replace(&mut last, now);
+            Cost {
+                messages: now.messages - before.messages,
+                round_trips: now.round_trips - before.round_trips,
+                fuse_requests: now.fuse_requests - before.fuse_requests,
+                notifications: now.notifications - before.notifications,
+                writes: now.writes - before.writes,
+            }
+        });
+        assert!(child.wait().expect("a status").success());
+        println!("{all:?}");
+        all
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_small_file_costs_one_round_trip() {
+    let view = Served::view_of(
+        "mkdir small; for n in $(seq 200); do head -c 4096 /dev/zero >small/$n; done",
+    );
+    let read = "
+for name in os.listdir('small'):
+    os.stat('small/' + name)
+    with open('small/' + name, 'rb') as file: assert len(file.read()) == 4096";
+    let [cost] = view.costs("", [read]);
+    assert!(cost.round_trips < 200 + 20, "{cost:?}");
+}
