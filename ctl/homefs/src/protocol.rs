@@ -125,7 +125,7 @@ pub(crate) struct Context {
     pub(crate) dentries: Vec<Dentry>,
     /// It does not apply in a directory with a default ACL.
     pub(crate) umask: u32,
-    /// Whether the client lacks the content that an open is for. That of a small file then comes with it.
+    /// Whether the client lacks the content that an open is for. That of a small file or directory then comes with it.
     pub(crate) wants_content: bool,
     /// Whether an open is that of a frozen process, whose old copy still has the file open.
     pub(crate) is_restore: bool,
@@ -403,7 +403,8 @@ pub(crate) enum Outcome {
     Locks(Vec<(LockOwner, LockRange)>),
     /// To [`Request::Hello`]. If the server can watch nothing, why.
     Welcome(Option<String>),
-    /// For [`Self::Attributes`]. After an open, its bytes are the whole content or nothing.
+    /// For [`Self::Attributes`]. After an open, its bytes are the whole content or nothing. That of a directory is
+    /// encoded like the list in [`Self::Entries`].
     Node(Status),
     /// For [`Self::Written`], with [`Status::is_exclusive`].
     Stored(u32, bool),

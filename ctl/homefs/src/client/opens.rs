@@ -128,14 +128,16 @@ impl Client {
         if flags & (libc::O_TRUNC | libc::O_CREAT) != 0 {
             node.cached.size = own.size;
         }
-        if !is_cached {
-            return if own.is_directory() {
-                FopenFlags::empty()
-            } else {
-                FopenFlags::FOPEN_DIRECT_IO
-            };
-        }
         let is_watched = !node.cached.attributes_time().is_zero();
+        if own.is_directory() {
+            if is_watched && let Ok(entries) = postcard::from_bytes::<Vec<_>>(&answer.data) {
+                node.cached.listing = Listing::Known(entries.into());
+            }
+            return FopenFlags::empty();
+        }
+        if !is_cached {
+            return FopenFlags::FOPEN_DIRECT_IO;
+        }
         let before = std::mem::replace(&mut node.cached.pages, is_watched.then(|| stamp(&own)));
         node.cached.content = Some(answer.data).filter(|content| is_watched && !content.is_empty());
         // The server merges a mapped page only if it was read while the file was writable.

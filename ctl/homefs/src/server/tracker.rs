@@ -56,6 +56,8 @@ use std::time::Instant;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The largest file whose content comes with its open.
 const MAX_CONTENT: u64 = 128 << 10;
+/// The same for a directory, which may be opened only to be synced or searched.
+const MAX_LISTED: u64 = 16 << 10;
 /// About how many files are prefetched.
 const MAX_PREFETCHED: usize = 1024;
 
@@ -211,7 +213,7 @@ impl Tracker {
             } => {
                 // A program that stayed open after its end could not be overwritten.
                 let is_plain = request.only_reads() && flags & OPEN_FOR_EXEC == 0;
-                // Most directories are listed once, and their changes should not wait for that.
+                // Most directories are opened once, and their changes should not wait for that.
                 let is_first_listing = flags & libc::O_DIRECTORY != 0 && context.wants_content;
                 is_plain
                     && !is_first_listing
@@ -600,6 +602,13 @@ impl Tracker {
 /// Returns the content of a file that has just been opened, if the client should get it.
 fn content(file: &File, status: &Status, context: &Context) -> io::Result<Vec<u8>> {
     let size = status.attributes.size;
+    if status.attributes.is_directory() {
+        let is_wanted = context.wants_content && status.is_watched && size <= MAX_LISTED;
+        return Ok(is_wanted
+            .then(|| listing(file))
+            .flatten()
+            .unwrap_or_default());
+    }
     if !context.wants_content || !status.is_exclusive || size > MAX_CONTENT {
         return Ok(Vec::new());
     }
@@ -607,4 +616,11 @@ fn content(file: &File, status: &Status, context: &Context) -> io::Result<Vec<u8
     let count = file.read_at(&mut bytes, 0)?;
     bytes.truncate(if count == bytes.len() { count } else { 0 });
     Ok(bytes)
+}
+
+/// Returns the entries of a directory, if one read has them all. The client meets an error again when it lists it.
+fn listing(directory: &File) -> Option<Vec<u8>> {
+    let entries = file::entries(directory.as_fd(), 0).ok()?;
+    let rest = file::entries(directory.as_fd(), entries.last()?.1 as i64).ok()?;
+    postcard::to_vec(&rest.is_empty().then_some(entries)?).ok()
 }

@@ -77,6 +77,21 @@ impl Served {
     }
 }
 
+const TREE: &str = "mkdir -p $(yes deep | head -30 | tr '\\n' /)";
+const WALK: &str = "
+def walk():
+    path = 'deep'
+    while names := os.listdir(path): path += '/' + names[0]
+    assert path.count('deep') == 30";
+
+#[test]
+#[ignore = "needs root"]
+fn a_small_directory_comes_with_its_open() {
+    let [cost] = Served::view_of(TREE).costs(WALK, ["walk()"]);
+    // The other is the lookup.
+    assert!(cost.round_trips < 30 * 2 + 10, "{cost:?}");
+}
+
 #[test]
 #[ignore = "needs root"]
 fn a_small_file_costs_one_round_trip() {
