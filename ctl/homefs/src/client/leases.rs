@@ -63,6 +63,7 @@ impl Client {
                 number: place.root,
                 flags: *flags,
                 dentries,
+                checked_at: None,
             };
             self.leases.granted.insert(*handle, lease);
             self.leases.epoch = epoch;
@@ -134,6 +135,7 @@ impl Client {
             self.give_up(handle);
             return None;
         }
+        self.leases.granted.get_mut(&handle)?.checked_at = Some(self.nodes.version());
         self.nodes.get_mut(id)?.handles.push(handle);
         let (node, pass) = (id, Pass::Unread);
         self.files.insert(handle, OpenFile { node, pass, ..file });
@@ -155,10 +157,11 @@ impl Client {
         is_same(open)
             && (is_directory(file) || [node.cached.pages, node.cached.given] == [version; 2])
             && !self.retries.contains(caller.tid)
-            && self
-                .dentries_of(caller.tid, open)
-                .iter()
-                .all(|one| lease.dentries.binary_search(one).is_ok())
+            && (lease.checked_at == Some(self.nodes.version())
+                || self
+                    .dentries_of(caller.tid, open)
+                    .iter()
+                    .all(|one| lease.dentries.binary_search(one).is_ok()))
             && self
                 .credentials_for(caller, open)
                 .is_ok_and(|own| own == file.opener)

@@ -87,6 +87,7 @@ pub(super) struct Nodes {
     references: HashMap<NodeNumber, u64>,
     released: Vec<(NodeNumber, u64)>,
     spares: u64,
+    version: u64,
 }
 
 fn join(mut place: Place, name: &[u8]) -> Place {
@@ -120,6 +121,11 @@ impl Nodes {
 
     pub(super) fn with_entry(&self, entry: &Entry) -> Option<NodeId> {
         self.by_entry.get(entry).copied()
+    }
+
+    /// Changes whenever a node may have got an entry, a number or a dentry.
+    pub(super) fn version(&self) -> u64 {
+        self.version
     }
 
     pub(super) fn numbered(&self) -> usize {
@@ -187,6 +193,7 @@ impl Nodes {
 
     /// Counts a lookup of a served directory, and returns its node.
     pub(super) fn found_root(&mut self, index: u32) -> NodeId {
+        self.version += 1;
         let id = self.with_number(index).unwrap_or_else(|| self.spare());
         self.by_number.insert(index, id);
         let node = self.all.entry(id).or_default();
@@ -232,6 +239,7 @@ impl Nodes {
 
     /// Gives a pinned directory the number that the server has for it.
     pub(super) fn adopt(&mut self, id: NodeId, number: Option<NodeNumber>) {
+        self.version += 1;
         let number = number.filter(|number| !self.by_number.contains_key(number));
         if let Some((node, number)) = self
             .all
@@ -263,6 +271,7 @@ impl Nodes {
 
     /// Returns the node of a file that has been found by `entry`. The kernel knows it only after [`Self::count_lookup`].
     pub(super) fn found(&mut self, entry: Option<&Entry>, side: Side, status: &Status) -> NodeId {
+        self.version += 1;
         let own = &status.attributes;
         let identity = (side, own.device, own.inode, own.mode & libc::S_IFMT);
         let identity = (!own.is_directory()).then_some(identity);
@@ -321,6 +330,7 @@ impl Nodes {
     }
 
     fn name(&mut self, id: NodeId, entry: Entry) {
+        self.version += 1;
         self.unname(id);
         if let Some(node) = self.all.get_mut(&id).filter(|node| !node.is_root) {
             node.entry = Some(entry.clone());

@@ -70,7 +70,9 @@ impl Client {
     }
 
     fn target_to_open(&self, id: NodeId) -> Option<Target> {
-        let twin = self.nodes.path(id).filter(|path| self.is_twin(path));
+        // Only a restore has twins, and a path costs a step for each directory.
+        let path = self.origin.is_none().then(|| self.nodes.path(id));
+        let twin = path.flatten().filter(|path| self.is_twin(path));
         twin.map(Target::Path).or_else(|| self.target_by_name(id))
     }
 

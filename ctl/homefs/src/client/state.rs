@@ -137,6 +137,8 @@ pub(super) struct Lease {
     pub(super) flags: i32,
     /// Sorted.
     pub(super) dentries: Vec<Dentry>,
+    /// The [`Nodes::version`] at which they were last found to cover the path.
+    pub(super) checked_at: Option<u64>,
 }
 
 #[derive(Debug, Default)]
