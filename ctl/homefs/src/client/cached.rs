@@ -26,7 +26,8 @@ pub(super) enum Listing {
     Unknown,
     /// Those that an open file has read so far.
     Reading(Handle, Vec<DirectoryEntry>),
-    Known(Arc<[DirectoryEntry]>),
+    /// With whether the kernel's cache of the directory has no other entries.
+    Known(Arc<[DirectoryEntry]>, bool),
 }
 
 /// What is cached of a node.
@@ -44,6 +45,10 @@ pub(super) struct Cached {
     /// For a directory that was listed: the lookups since.
     pub(super) lookups: Option<u8>,
     pub(super) listing: Listing,
+    /// For a directory: whether the kernel's attributes expire with the term of the leases, or earlier.
+    pub(super) is_within_term: bool,
+    /// How many notifications to drop the kernel's listing are queued.
+    pub(super) listing_drops: u32,
     /// The version of the file that the page cache has.
     pub(super) pages: Option<Stamp>,
     /// The version whose attributes the kernel was last given.

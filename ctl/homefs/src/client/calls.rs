@@ -4,6 +4,7 @@
 use crate::client::intercept::listeners;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
+use crate::client::notifier::Stale;
 use crate::client::permissions::ACCESS_ACL;
 use crate::client::replies::attributes;
 use crate::client::replies::errno;
@@ -70,11 +71,16 @@ pub(super) fn data(_: &mut Client, answer: Answered, reply: ReplyData) {
 }
 
 fn reply_attr(client: &mut Client, id: NodeId, reply: ReplyAttr) {
-    let time = client
-        .nodes
-        .get(id)
-        .map(|node| node.cached.attributes_time());
-    reply_attr_for(client, id, time.unwrap_or_default(), reply);
+    let time = client.kernel_attributes_time(id);
+    let node = client.nodes.get(id);
+    // The task may be about to read the kernel's listing.
+    if node.is_some_and(|node| node.cached.listing_drops != 0) {
+        let again = move |client: &mut Client| reply_attr(client, id, reply);
+        return client
+            .notifier
+            .after_invalidating(id, Stale::Attributes, again);
+    }
+    reply_attr_for(client, id, time, reply);
 }
 
 fn reply_attr_for(client: &mut Client, id: NodeId, time: Duration, reply: ReplyAttr) {
@@ -95,11 +101,12 @@ pub(super) fn attr(node: INodeNo) -> impl FnOnce(&mut Client, Answered, ReplyAtt
 }
 
 /// Returns how long the kernel may keep the attributes and the entry in the reply to a lookup.
-pub(super) fn reply_times(client: &Client, id: NodeId) -> [Duration; 2] {
+pub(super) fn reply_times(client: &mut Client, id: NodeId) -> [Duration; 2] {
+    let of_attributes = client.kernel_attributes_time(id);
     client.nodes.get(id).map_or([NO_CACHE; 2], |node| {
         match client.nodes.inode_number(id) == id {
             _ if node.pin.is_some() => [NO_CACHE, FOREVER],
-            true => [node.cached.attributes_time(), node.cached.entry_time()],
+            true => [of_attributes, node.cached.entry_time()],
             // That reply has the ID as `st_ino`.
             false => [NO_CACHE, node.cached.entry_time()],
         }

@@ -6,6 +6,7 @@
 use crate::client::cached::stamp;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
+use crate::client::notifier::Stale;
 use crate::client::state::Client;
 use crate::client::state::Lease;
 use crate::client::state::OpenFile;
@@ -26,14 +27,18 @@ use std::time::Instant;
 const MAX_CLOSED: usize = 2048;
 /// Allows for clocks that run at different rates.
 const MARGIN: Duration = Duration::from_millis(100);
+/// The lease of a directory ends earlier by this, in which time the kernel has to drop its listing.
+const LISTING_MARGIN: Duration = Duration::from_millis(400);
 
 /// A term also ends while this host is suspended.
 fn boottime() -> Option<Duration> {
     ClockId::CLOCK_BOOTTIME.now().ok().map(Duration::from)
 }
 
-fn is_directory(file: &OpenFile) -> bool {
-    file.read_only.is_some_and(|own| own.is_directory())
+impl OpenFile {
+    pub(super) fn is_directory(&self) -> bool {
+        self.read_only.is_some_and(|own| own.is_directory())
+    }
 }
 
 impl Client {
@@ -72,16 +77,43 @@ impl Client {
         }
     }
 
-    pub(super) fn drop_leases(&mut self) {
+    /// Returns the rest of the term, unless that is less than `margin`.
+    fn term_left(&self, margin: Duration) -> Option<Duration> {
+        self.leases.until?.checked_sub(boottime()? + margin)
+    }
+
+    /// Ends the listings that the kernel repeats, when their term does. Returns when to look again.
+    pub(super) fn expire_listings(&mut self) -> Option<Duration> {
+        self.leases.has_listings.then(|| self.listing_term())?
+    }
+
+    /// Returns how long the kernel may go on repeating listings, and otherwise ends them.
+    pub(super) fn listing_term(&mut self) -> Option<Duration> {
+        let left = self.term_left(LISTING_MARGIN);
+        if left.is_none() && self.leases.has_listings {
+            self.end_listings();
+        }
+        left
+    }
+
+    /// Returns what [`Self::end_listings`] does.
+    pub(super) fn drop_leases(&mut self) -> Option<NodeId> {
         for (handle, ..) in std::mem::take(&mut self.leases).closed.into_values() {
             self.close_later(handle);
         }
+        self.end_listings()
     }
 
     /// Answers a recall. That follows the closes, so the process at home goes on with nothing left open.
     pub(super) fn return_leases(&mut self, epoch: Epoch) {
-        self.drop_leases();
-        self.tell(Side::Home, Request::Return(epoch));
+        let answer = move |client: &mut Self| client.tell(Side::Home, Request::Return(epoch));
+        match self.drop_leases() {
+            // The notifier keeps the order.
+            Some(last) => self
+                .notifier
+                .after_invalidating(last, Stale::Attributes, answer),
+            None => answer(self),
+        }
     }
 
     pub(super) fn forget_lease(&mut self, handle: Handle) {
@@ -105,7 +137,7 @@ impl Client {
     /// Closes a read-only file at home, unless it is leased.
     pub(super) fn keep_or_close(&mut self, handle: Handle, file: OpenFile) {
         let lease = self.leases.granted.get(&handle);
-        let is_reusable = file.is_cached || is_directory(&file);
+        let is_reusable = file.is_cached || file.is_directory();
         let Some(number) = lease.map(|own| own.number).filter(|_| is_reusable) else {
             return self.give_up(handle);
         };
@@ -137,8 +169,13 @@ impl Client {
         }
         self.leases.granted.get_mut(&handle)?.checked_at = Some(self.nodes.version());
         self.nodes.get_mut(id)?.handles.push(handle);
-        let (node, pass) = (id, Pass::Unread);
-        self.files.insert(handle, OpenFile { node, pass, ..file });
+        let file = OpenFile {
+            node: id,
+            pass: Pass::Unread,
+            is_cached: !file.is_directory(),
+            ..file
+        };
+        self.files.insert(handle, file);
         Some(handle)
     }
 
@@ -154,8 +191,13 @@ impl Client {
         };
         let version = file.read_only.as_ref().map(stamp);
         let is_same = |request: &Request| matches!(request, Request::Open { flags, target: Target::Path(_), .. } if *flags == lease.flags);
+        let margin = if file.is_directory() {
+            LISTING_MARGIN
+        } else {
+            Duration::ZERO
+        };
         is_same(open)
-            && (is_directory(file) || [node.cached.pages, node.cached.given] == [version; 2])
+            && (file.is_directory() || [node.cached.pages, node.cached.given] == [version; 2])
             && !self.retries.contains(caller.tid)
             && (lease.checked_at == Some(self.nodes.version())
                 || self
@@ -165,8 +207,6 @@ impl Client {
             && self
                 .credentials_for(caller, open)
                 .is_ok_and(|own| own == file.opener)
-            && boottime()
-                .zip(self.leases.until)
-                .is_some_and(|(now, end)| now < end)
+            && self.term_left(margin).is_some()
     }
 }

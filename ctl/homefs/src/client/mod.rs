@@ -197,6 +197,7 @@ impl Client {
             self.expire_pinned(),
             self.renew_pinned(),
             self.send_due_writes(),
+            self.expire_listings(),
             self.local.timeout(),
         ];
         self.prune();

@@ -133,9 +133,10 @@ impl Client {
         let is_watched = !node.cached.attributes_time().is_zero();
         if own.is_directory() {
             if is_watched && let Ok(entries) = postcard::from_bytes::<Vec<_>>(&answer.data) {
-                node.cached.listing = Listing::Known(entries.into());
+                node.cached.listing = Listing::Known(entries.into(), false);
             }
-            return FopenFlags::empty();
+            // It does not use the kernel's cache, but another open directory may.
+            return FopenFlags::FOPEN_KEEP_CACHE;
         }
         if !is_cached {
             return FopenFlags::FOPEN_DIRECT_IO;
@@ -248,12 +249,12 @@ impl Requests {
                 creator: (0, 0),
             };
             if let Some(leased) = client.reopen(caller, node.0, &mut open) {
-                return reply.opened(FileHandle(leased), FopenFlags::FOPEN_KEEP_CACHE);
+                return client.reply_leased(node.0, leased, reply);
             }
             let may_retry =
                 flags & libc::O_ACCMODE != libc::O_WRONLY && !client.retries.contains(caller.tid);
             let has_content = client.nodes.get(node.0).is_some_and(|node| {
-                node.cached.pages.is_some() || matches!(node.cached.listing, Listing::Known(_))
+                node.cached.pages.is_some() || matches!(node.cached.listing, Listing::Known(..))
             });
             let context = Context {
                 wants_content: open.only_reads() && !has_content && client.origin.is_some(),

@@ -127,6 +127,8 @@ pub(super) struct OpenFile {
 pub(super) enum Pass {
     Unread,
     Repeated(Arc<[DirectoryEntry]>),
+    /// They are also repeated after a rewind, which the kernel may do by itself.
+    Leased(Arc<[DirectoryEntry]>),
     Asked,
 }
 
@@ -147,6 +149,8 @@ pub(super) struct Leases {
     /// In [`boottime`].
     pub(super) until: Option<Duration>,
     pub(super) granted: HashMap<Handle, Lease>,
+    /// Whether an open directory may be [`Pass::Leased`].
+    pub(super) has_listings: bool,
     /// Those among them that the processes have closed, and when.
     pub(super) closed: HashMap<NodeNumber, (Handle, OpenFile, Instant)>,
 }

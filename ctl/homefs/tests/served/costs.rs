@@ -94,6 +94,22 @@ fn a_small_directory_comes_with_its_open() {
 
 #[test]
 #[ignore = "needs root"]
+fn the_kernel_repeats_the_listing_of_a_leased_directory() {
+    let view = Served::with(|setup| {
+        setup.view = Some(TREE);
+        setup.link.grant_leases();
+    });
+    let [_, cost] = view.costs(
+        WALK,
+        ["walk(); walk(); walk()", "for _ in range(200): walk()"],
+    );
+    // Those are `OPENDIR` and `RELEASEDIR`. The rest is for terms and attributes that end meanwhile.
+    assert!(cost.fuse_requests < 6000 * 2 + 2000, "{cost:?}");
+    assert!(cost.round_trips < 6000 / 10, "{cost:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_small_file_costs_one_round_trip() {
     let view = Served::view_of(
         "mkdir small; for n in $(seq 200); do head -c 4096 /dev/zero >small/$n; done",
