@@ -198,20 +198,18 @@ impl Client {
             return reply.ok();
         };
         let flush = Call::Flush(handle, owner);
+        let mut files = node.handles.iter().filter_map(|own| self.files.get(own));
+        let was_locked = files.any(|own| own.was_locked);
         if node.cached.writes != 0 && file.read_only.is_none() {
-            let then = move |client: &mut Self, _, reply| client.report_writes(handle, reply);
-            return self.call(
-                caller,
-                (flush, Context::default()),
-                &[],
-                sequel(reply, then),
-            );
+            let then = sequel(reply, move |client, _, reply| {
+                client.report_writes(handle, reply)
+            });
+            return match was_locked {
+                true => self.call(caller, (flush, Context::default()), &[], then),
+                false => self.await_writes(caller, flush, node.handles.clone(), then),
+            };
         }
-        if node
-            .handles
-            .iter()
-            .any(|own| self.files.get(own).is_some_and(|file| file.was_locked))
-        {
+        if was_locked {
             // Later requests come after this one.
             self.tell(file.side, flush);
         }

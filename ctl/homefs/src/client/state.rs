@@ -238,6 +238,8 @@ pub(super) struct Writes {
     pub(super) quiet_until: Option<Instant>,
     /// The read-only files that the server has yet to close.
     pub(super) closed: Vec<Handle>,
+    /// The pending requests that are not sent, each with the writes whose answers it waits for.
+    pub(super) flushes: Vec<(u64, Vec<u64>)>,
 }
 
 impl Writes {

@@ -12,6 +12,8 @@ use crate::client::notifier::Stale;
 use crate::client::replies::errno;
 use crate::client::state::Answered;
 use crate::client::state::Client;
+use crate::client::state::Pending;
+use crate::client::state::Sequel;
 use crate::client::state::Write;
 use crate::client::Caller;
 use crate::protocol;
@@ -184,7 +186,8 @@ impl Client {
             ..Context::default()
         };
         let sequel = move |client: &mut Self, answer: Answered| {
-            client.written(node, (total, write.is_write_back), answer.outcome, waiter)
+            client.written(node, (total, write.is_write_back), answer.outcome, waiter);
+            client.end_flushes();
         };
         self.call(caller, (request, context), &write.data, Box::new(sequel));
     }
@@ -248,6 +251,44 @@ impl Client {
             }
             Some((_, reply, _)) => reply.error(errno(error)),
             None => {}
+        }
+    }
+
+    /// Finishes `flush` without the server, once the writes so far to the open files `handles` are answered. It is pending like
+    /// any request, so its task can be killed while the server is unreachable.
+    pub(super) fn await_writes(
+        &mut self,
+        caller: Caller,
+        flush: Request,
+        handles: Vec<Handle>,
+        sequel: Sequel,
+    ) {
+        self.send_writes();
+        let writes = self
+            .pending
+            .iter()
+            .filter_map(|(id, own)| match own.request {
+                Request::Write(handle, _) if handles.contains(&handle) => Some(*id),
+                _ => None,
+            });
+        self.writes.flushes.push((caller.id, writes.collect()));
+        let pending = Pending {
+            tid: caller.tid,
+            credentials: None,
+            request: flush,
+            side: Side::Home,
+            asked_at: Instant::now(),
+            sequel,
+        };
+        self.pending.insert(caller.id, pending);
+        self.end_flushes();
+    }
+
+    fn end_flushes(&mut self) {
+        let is_due =
+            |(_, writes): &mut (_, Vec<_>)| !writes.iter().any(|id| self.pending.contains_key(id));
+        for (id, _) in Vec::from_iter(self.writes.flushes.extract_if(.., is_due)) {
+            self.finish(id, Side::Home, (Outcome::Done, Vec::new()));
         }
     }
 

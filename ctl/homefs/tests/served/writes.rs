@@ -66,6 +66,22 @@ os.ftruncate(fd, 0); print(os.pwrite(fd, bytes(100_000), 0), fails(lambda: os.cl
 
 #[test]
 #[ignore = "needs root"]
+fn a_close_has_the_error_of_a_write_that_is_still_on_its_way() {
+    let rig = Served::with(|setup| {
+        setup.mount = Some(("tmpfs", "size=64k"));
+        setup.link.with(|link| link.latency = crate::SLOW);
+    });
+    let found = rig.python(
+        "
+for sizes in ([100_000], [1000, 1000, 98_000]):
+    fd = os.open('f', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    print(sum(os.write(fd, bytes(size)) for size in sizes), fails(lambda: os.close(fd)))",
+    );
+    assert_eq!(found, "100000 ENOSPC\n100000 ENOSPC\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn appended_lines_of_both_hosts_stay_whole() {
     let rig = Served::new();
     let found = rig.python(
