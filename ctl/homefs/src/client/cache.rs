@@ -67,6 +67,7 @@ impl Client {
         (node.attributes, node.cached.asked_at) = (status.attributes, Some(answer.asked_at));
         (node.cached.attributes_until, node.cached.is_stale) = (until, false);
         node.cached.is_exclusive = status.is_exclusive && self.origin.is_some();
+        node.cached.is_invalidated = false;
     }
 
     /// Returns the node of a file that an answer has found by `entry`.
@@ -127,19 +128,21 @@ impl Client {
     }
 
     fn invalidate_inode(&mut self, id: NodeId, with_pages: bool) {
+        let caches_acls = self.checks_permissions();
         let Some(node) = self.nodes.get_mut(id) else {
             return;
         };
         node.cached.outdate();
         node.cached.is_exclusive = false;
         node.cached.pages.take_if(|_| with_pages);
+        // Each new entry in a directory would cost a notification. The kernel may have fetched an ACL since the last one.
+        let was_invalidated = std::mem::replace(&mut node.cached.is_invalidated, true);
         // The next open drops the pages of a closed file.
-        let stale = if with_pages && !node.handles.is_empty() {
-            Stale::Pages
-        } else {
-            Stale::Attributes
-        };
-        self.notifier.invalidate(id, stale);
+        if with_pages && !node.handles.is_empty() {
+            self.notifier.invalidate(id, Stale::Pages);
+        } else if !was_invalidated || caches_acls {
+            self.notifier.invalidate(id, Stale::Attributes);
+        }
     }
 
     /// Ends the caching of an entry that no longer leads to its node.

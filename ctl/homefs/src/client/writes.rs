@@ -79,6 +79,8 @@ impl Client {
             may_delay && (is_fragment || cached.is_exclusive) && self.writes.unanswered < WINDOW;
         let length = write.data.len();
         cached.outdate();
+        // The server does not report this write, and the file's stamp may stay the same.
+        cached.pages.take_if(|_| !file.is_cached);
         cached.size = cached.size.max(write.end());
         match &mut self.writes.unsent {
             Some((_, last)) => last.data.extend(write.data),

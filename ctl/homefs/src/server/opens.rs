@@ -124,6 +124,16 @@ impl Opens {
         matches!(self.by_handle.get(&handle), Some((_, libc::O_RDWR)))
     }
 
+    /// Returns the node of an open file, if that cannot be mapped and is known to be the only one.
+    pub(super) fn sole_writer(&self, handle: Handle) -> Option<NodeNumber> {
+        let (number, access) = self.by_handle.get(&handle)?;
+        let node = self
+            .nodes
+            .get(number)
+            .filter(|_| *access == libc::O_WRONLY)?;
+        (node.handles.len() == 1 && node.is_exclusive == Some(true)).then_some(*number)
+    }
+
     pub(super) fn is_open(&self, number: NodeNumber) -> bool {
         self.nodes.contains_key(&number)
     }

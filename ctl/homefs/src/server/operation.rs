@@ -41,6 +41,8 @@ pub(super) struct Operation {
     pub(super) new_entries: Vec<(NodeNumber, Vec<u8>)>,
     /// For an open: the file to find another writer of, and what is known of that.
     pub(super) opened: Option<(Arc<File>, Writers)>,
+    /// For a close: see [`super::opens::Opens::sole_writer`].
+    pub(super) closed: Option<NodeNumber>,
     /// For a write-back: whether to look for a rival.
     pub(super) is_search_due: bool,
 }

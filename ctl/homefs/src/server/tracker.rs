@@ -33,6 +33,7 @@ use crate::server::opens::Writers;
 use crate::server::operation::Effect;
 use crate::server::operation::Executed;
 use crate::server::operation::Operation;
+use crate::server::watches::Own;
 use crate::server::watches::Watches;
 use crate::store::Done;
 use crate::store::Store;
@@ -162,8 +163,8 @@ impl Tracker {
     }
 
     /// See [`Watches::collect`].
-    pub(super) fn collect(&mut self, written: Option<NodeNumber>) {
-        self.watches.collect(&mut self.opens, written);
+    pub(super) fn collect(&mut self, own: Option<Own>) {
+        self.watches.collect(&mut self.opens, own);
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
@@ -282,6 +283,7 @@ impl Tracker {
         self.can_share_entries = grants.rights.can_share_entries();
         let is_lookup = request.looked_up().is_some();
         let moved = self.moved(if is_lookup { &[] } else { &context.dentries })?;
+        let mut closed = None;
         match &request {
             _ if !moved.is_empty() => return Ok(ControlFlow::Break(Outcome::Moved(moved))),
             Request::Forget(all) => return Ok(ControlFlow::Break(self.forget(all))),
@@ -296,7 +298,10 @@ impl Tracker {
             {
                 return Err(Errno::EXDEV.into())
             }
-            Request::Close(handle) => self.opens.remove(*handle),
+            Request::Close(handle) => {
+                closed = self.opens.sole_writer(*handle);
+                self.opens.remove(*handle);
+            }
             _ => {}
         }
         let places = places_of(&mut request);
@@ -326,6 +331,7 @@ impl Tracker {
             places,
             roots,
             opened,
+            closed,
         }))
     }
 
@@ -352,7 +358,8 @@ impl Tracker {
             }
             effect => effect?,
         };
-        self.collect(node.filter(|_| matches!(request, Request::Write(..))));
+        let written = node.filter(|_| matches!(request, Request::Write(..)));
+        self.collect(written.map(Own::Write).or(operation.closed.map(Own::Close)));
         if !request.only_reads() {
             self.describe_directories(&operation.roots, &operation.places);
         }

@@ -53,6 +53,14 @@ struct Watch {
     names: HashSet<Vec<u8>>,
 }
 
+/// What the client has just done to a node, and need not be told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Own {
+    Write(NodeNumber),
+    /// Nobody else had it open, so the close of another process follows an event for its open.
+    Close(NodeNumber),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     inotify: Option<Inotify>,
@@ -193,8 +201,8 @@ impl Watches {
         over.into_iter().for_each(|number| self.remove(number));
     }
 
-    /// Turns the events so far into changes. `written` is a node that the client itself has just written to.
-    pub(super) fn collect(&mut self, opens: &mut Opens, written: Option<NodeNumber>) {
+    /// Turns the events so far into changes.
+    pub(super) fn collect(&mut self, opens: &mut Opens, mut own: Option<Own>) {
         /// More than the queue holds, so that a busy process at home cannot keep the server here.
         const MAX_EVENTS: usize = 20_000;
         let mut count = 0;
@@ -215,7 +223,14 @@ impl Watches {
                             .cloned()
                             .unwrap_or_default()
                         {
-                            if event.mask != AddWatchFlags::IN_MODIFY || written != Some(number) {
+                            let is_own = match own.take_if(|own| *own == Own::Close(number)) {
+                                Some(_) => event.mask == AddWatchFlags::IN_CLOSE_WRITE,
+                                None => {
+                                    event.mask == AddWatchFlags::IN_MODIFY
+                                        && own == Some(Own::Write(number))
+                                }
+                            };
+                            if !is_own {
                                 self.handle(opens, number, &event);
                             }
                         }

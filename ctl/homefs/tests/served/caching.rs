@@ -333,3 +333,29 @@ fn the_read_ahead_of_a_view_follows_the_round_trip() {
     view.connect();
     until(|| kib() == "8192\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_that_the_job_has_written_and_closed_follows_changes_at_home() {
+    let found = Served::new().python(
+        "
+with open('f', 'w') as file: file.write('aaaa')
+os.statvfs('.'); os.stat('f'); os.chmod(H + '/f', 0o600); until(lambda: os.stat('f').st_mode & 0o777 == 0o600)
+print(open('f').read()); fd = os.open('f', os.O_WRONLY); os.write(fd, b'bb'); os.close(fd); print(open('f').read())
+with open(H + '/f', 'r+b') as file, mmap.mmap(file.fileno(), 4) as shared: shared[:] = b'cccc'
+print(open('f').read())",
+    );
+    assert_eq!(found, "aaaa\nbbaa\ncccc\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_directory_that_the_job_fills_follows_changes_at_home() {
+    Served::new().python(
+        "
+os.mkdir('d')
+for mode in (0o700, 0o750, 0o755):
+    for name in 'ab': open(f'd/{name}{mode}', 'w').close()
+    os.stat('d'); os.chmod(H + '/d', mode); until(lambda: os.stat('d').st_mode & 0o777 == mode)",
+    );
+}
