@@ -327,6 +327,8 @@ impl Requests {
         let removed = entry.clone();
         let make = move |client: &mut Client| {
             let place = client.nodes.place_of(&entry)?;
+            // The kernel then forgets the node, which can go back with the next request.
+            client.keep_quiet();
             Some(Call::Remove {
                 place,
                 is_directory,

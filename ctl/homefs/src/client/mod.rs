@@ -192,6 +192,7 @@ pub(crate) fn run(
 impl Client {
     /// Does what is due, and returns when to look again.
     fn prepare_wait(&mut self) -> Option<Duration> {
+        self.prune();
         let timeouts = [
             self.watch_link(),
             self.expire_pinned(),
@@ -200,8 +201,6 @@ impl Client {
             self.expire_listings(),
             self.local.timeout(),
         ];
-        self.prune();
-        self.return_nodes();
         self.stream.flush();
         timeouts.into_iter().flatten().min()
     }
@@ -410,15 +409,6 @@ impl Client {
                     .into_iter()
                     .for_each(|number| self.nodes.release_unused(number));
             }
-        }
-    }
-
-    /// Tells the server of the nodes that this end has forgotten.
-    fn return_nodes(&mut self) {
-        /// So many fit a frame.
-        const BATCH: usize = 1 << 16;
-        for some in self.nodes.take_released().chunks(BATCH) {
-            self.tell(Side::Home, Request::Forget(some.to_vec()));
         }
     }
 

@@ -35,9 +35,11 @@ const WINDOW: usize = 8 << 20;
 /// The kernel splits a write through the page cache at the end of its first page (`fuse_fill_write_pages()`). An append
 /// that ends there waits so long for its rest, so that no other process's line comes in between.
 const FRAGMENT_TIME: Duration = Duration::from_millis(50);
-/// Each request wakes four threads on two hosts, so writes and closes that nobody waits for are sent at most this often.
+/// Each request wakes four threads on two hosts, so writes, closes and forgotten nodes are sent at most this often.
 const INTERVAL: Duration = Duration::from_millis(40);
 const PAGE_SIZE: u64 = 4096;
+/// So many forgotten nodes fit a frame.
+const FORGET_BATCH: usize = 1 << 16;
 
 /// A write that has not returned yet, and its length.
 type Waiter = (Caller, ReplyWrite, usize);
@@ -134,35 +136,40 @@ impl Client {
         }
     }
 
+    /// Sends all that has waited for another request.
     pub(super) fn send_writes(&mut self) {
         self.send_unsent(None);
-        for handle in std::mem::take(&mut self.writes.closed)
-            .into_iter()
-            .filter(|_| !self.is_severed)
-        {
-            protocol::send(
-                &mut self.stream,
-                protocol::NO_REPLY,
-                &Request::Close(handle),
-                &[],
-            );
+        let (closed, released) = (
+            std::mem::take(&mut self.writes.closed),
+            self.nodes.take_released(),
+        );
+        let forgets = released
+            .chunks(FORGET_BATCH)
+            .map(|some| Request::Forget(some.to_vec()));
+        let all = closed.into_iter().map(Request::Close).chain(forgets);
+        for request in all.filter(|_| !self.is_severed) {
+            protocol::send(&mut self.stream, protocol::NO_REPLY, &request, &[]);
         }
+    }
+
+    /// Lets what follows wait a moment for another request.
+    pub(super) fn keep_quiet(&mut self) {
+        self.writes.quiet_until = Some(Instant::now() + INTERVAL);
     }
 
     /// Closes a file at home with the next request.
     pub(super) fn close_later(&mut self, handle: Handle) {
         self.writes.closed.push(handle);
-        self.writes.quiet_until = Some(Instant::now() + INTERVAL);
+        self.keep_quiet();
     }
 
     /// Sends what has nothing to wait for. Returns when to look again, unless an answer comes.
     pub(super) fn send_due_writes(&mut self) -> Option<Duration> {
-        let has_any = self.writes.unsent.is_some() || !self.writes.closed.is_empty();
+        // Also with nothing to send: the client's thread then need not be woken for each write and close, to set its timer.
         let held = self
             .writes
             .held_until
             .max(self.writes.quiet_until)
-            .filter(|_| has_any)
             .and_then(|end| end.checked_duration_since(Instant::now()));
         if held.is_none() && self.writes.unanswered == 0 {
             self.send_writes();

@@ -110,6 +110,24 @@ fn the_kernel_repeats_the_listing_of_a_leased_directory() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_new_file_costs_three_round_trips_and_its_removal_one() {
+    let create = "
+for number in range(200):
+    with open(f'new/{number}', 'wb') as file: file.write(bytes(4096))";
+    let [made, removed] = Served::view().costs("os.mkdir('new')", [create, "shutil.rmtree('new')"]);
+    assert!(made.fuse_requests < 200 * 6 + 20, "{made:?}");
+    // The lookup, the open and the write. Nobody waits for the close.
+    assert!(made.round_trips < 200 * 3 + 20, "{made:?}");
+    assert!(made.messages < 200 * 4 + 20, "{made:?}");
+    assert!(made.notifications < 20, "{made:?}");
+    assert!(removed.fuse_requests < 200 * 2 + 20, "{removed:?}");
+    assert!(removed.round_trips < 200 + 20, "{removed:?}");
+    // The request, the invalidation of the file and the reply. The node goes back with the next request.
+    assert!(removed.writes < 200 * 4 - 20, "{removed:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_small_file_costs_one_round_trip() {
     let view = Served::view_of(
         "mkdir small; for n in $(seq 200); do head -c 4096 /dev/zero >small/$n; done",
