@@ -123,7 +123,7 @@ pub struct Header {
     pub ignored: u64,
     /// PID of the agent. The child is killed if the agent dies before releasing it.
     pub agent: u32,
-    /// The PID that the restore helper gets if it is free, or 0.
+    /// The PID that the first vessel gets if it is free, or 0.
     pub pid: u32,
     /// With [`PID_NAMESPACE`]: the PID there of a process that will be a child of the spawner, and not of the init; or 0.
     pub outer_child: u32,
@@ -135,7 +135,7 @@ pub struct Header {
     pub failed_step: AtomicU32,
     /// The errno of the failed step.
     pub errno: AtomicU32,
-    /// PID of the spawner's child in the spawner's namespace: the restore helper, or the init that has forked it.
+    /// PID of the spawner's child in the spawner's namespace: the first vessel, or the init that has forked it.
     pub child: AtomicU32,
     /// [`KEEP`], [`RELEASE`] or [`DISCARD`]: what the spawner must do with its child; a futex.
     pub release: AtomicU32,

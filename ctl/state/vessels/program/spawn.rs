@@ -266,7 +266,7 @@ unsafe fn open_in_procfs(is_new: bool, path: &core::ffi::CStr, flags: u64) -> i6
     }
 }
 
-/// Forks with `clone3`. The restore helper gets [`Header::pid`] if it can.
+/// Forks with `clone3`. The first vessel gets [`Header::pid`] if it can.
 ///
 /// # Safety
 ///
@@ -318,21 +318,28 @@ fn spawner(header: &Header, child: i64) -> ! {
     let tenth = [0, 100_000_000];
     // SAFETY: a new descriptor.
     let agent = unsafe { syscall(sys::PIDFD_OPEN, [header.agent.into(), 0, 0, 0, 0, 0]) };
+    // A proxy's process group has the restore helper, whose `setfsuid` clears its parent-death signal (`commit_creds()`).
+    let kill = || {
+        for target in [child, child.wrapping_neg()] {
+            // SAFETY: the child has not been reaped, so its PID names no other process or process group.
+            unsafe { syscall(sys::KILL, [target as u64, SIGKILL, 0, 0, 0, 0]) };
+        }
+    };
     loop {
         match header.release.load(Ordering::Acquire) {
             KEEP => {}
             RELEASE => sys::exit(0),
-            // SAFETY: the child has not been reaped, so its PID is still ours. Reaping it frees the PID.
+            // SAFETY: no pointer is passed. Reaping the child frees its PID.
             _ => unsafe {
-                syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
+                kill();
                 syscall(sys::WAIT4, [child as u64, 0, WALL, 0, 0, 0]);
                 sys::exit(0);
             },
         }
-        // SAFETY: the timeout is on the stack; the child has not been reaped, so its PID cannot name another process.
+        // SAFETY: the timeout is on the stack.
         unsafe {
             if has_exited(agent, 0) {
-                syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
+                kill();
                 sys::exit(1);
             }
             sys::wait(&header.release, KEEP, &tenth);

@@ -30,8 +30,20 @@ impl DistantPids {
     /// Returns a free one, or 0 for any.
     pub fn take(&mut self) -> u32 {
         let mut all = (self.next..self.next + self.limit).map(|pid| pid % self.limit);
-        let pid = all.find(|pid| !self.needed.contains(pid) && !process::is_pid_allocated(*pid));
+        let pid = all.find(|pid| self.is_free(*pid));
         self.next = pid.unwrap_or(0) + 1;
         pid.unwrap_or(0)
+    }
+
+    /// Returns a free one besides `other` that [`Self::take`] comes to last, or 0 for any. That does not see the PIDs in a
+    /// new namespace.
+    pub fn last(&self, other: u32) -> u32 {
+        let all = (self.next..self.next + self.limit).map(|pid| pid % self.limit);
+        let mut free = all.filter(|pid| ![0, other].contains(pid) && self.is_free(*pid));
+        free.next_back().unwrap_or(0)
+    }
+
+    fn is_free(&self, pid: u32) -> bool {
+        !self.needed.contains(&pid) && !process::is_pid_allocated(pid)
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Spawns the restore helper, from which all vessels descend.
+//! Spawns the first vessel, from which all others descend. It is the restore helper, unless it forks one.
 
 use crate::abi;
 use crate::abi::step;
@@ -38,7 +38,7 @@ use std::time::Duration;
 /// The vessel executable.
 static VESSEL: &[u8] = include_bytes!(env!("PMIG_VESSEL_ELF"));
 
-/// The restore helper, which executes lists in the first slot and is the ancestor of all vessels during restore.
+/// The first vessel, which executes lists in the first slot.
 #[derive(Debug)]
 pub struct Spawned {
     /// PID on this host.
@@ -53,7 +53,7 @@ pub struct Spawned {
     pub spawner: Option<Spawner>,
 }
 
-/// The process that forks the restore helper, a child of the agent.
+/// The process that forks the first vessel, a child of the agent.
 #[derive(Debug)]
 pub struct Spawner(Child);
 
@@ -167,7 +167,7 @@ pub fn recall(
     })
 }
 
-/// Spawns the restore helper with the stub at `stub_start`, and with the PID `pid` unless that is 0 or in use.
+/// Spawns the first vessel with the stub at `stub_start`, and with the PID `pid` unless that is 0 or in use.
 pub fn spawn(
     slots: usize,
     stub_start: u64,

@@ -29,7 +29,7 @@ pub struct SpawnOptions {
     pub boottime_offset: i64,
     /// Directory of the cgroup (v2) to start in. Defaults to the agent's.
     pub cgroup: Option<PathBuf>,
-    /// Where the proxy goes from there, unless that is the scope of an arrival. Defaults to the agent's.
+    /// Where the proxy goes from [`Self::cgroup`], unless that is the scope of an arrival. Defaults to the agent's.
     pub proxy_cgroup: Option<PathBuf>,
     /// The PID namespace to use.
     pub place: PidNamespaceMode,

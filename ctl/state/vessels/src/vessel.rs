@@ -65,7 +65,7 @@ pub struct Vessel {
 }
 
 impl Vessel {
-    /// Creates the handle of the restore helper, which has the first slot.
+    /// Creates the handle of the first vessel, which has the first slot.
     pub fn restore_helper(
         control: Arc<Control>,
         (pid, own_pid): (u32, u32),
@@ -475,7 +475,7 @@ impl Vessel {
         Err(VesselError::Timeout { what })
     }
 
-    /// Starts a list that ends with an `execve`, after which the process is no vessel any more. `list` gets the address
+    /// Starts a list that ends with an `execve` or an exit, after which the process is no vessel any more. `list` gets the address
     /// that its result will have.
     pub fn execute(&self, list: impl FnOnce(u64) -> List) -> Result<(), VesselError> {
         let room = self.control.take_slots(1)?;

@@ -14,9 +14,12 @@ use pmig_vessels::syscall_list::args;
 use pmig_vessels::syscall_list::List;
 use pmig_vessels::vessel::Vessel;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 /// Fewer closes cost less than a process.
 const MIN_FDS: usize = 16;
+/// How long the rest of an arrival or a rollback waits for the closes.
+const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 /// A process that shares the restore helper's fd table. It exits when this is dropped, or when the agent dies.
 #[derive(Debug)]
@@ -73,6 +76,9 @@ impl Drop for DeferredClose {
     fn drop(&mut self) {
         self.socket = None;
         // A further migration would take it for a child of the proxy that stays.
-        process::pidfd_wait(self.process.pidfd(), self.process.timeout);
+        if !process::pidfd_wait(self.process.pidfd(), EXIT_LIMIT) {
+            let pid = self.process.pid();
+            tracing::warn!(pid, "the homefs client is slow to close files");
+        }
     }
 }

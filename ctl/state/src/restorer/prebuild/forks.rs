@@ -33,8 +33,8 @@ fn is_plain(tree: &Tree) -> bool {
     let has_namespaces = !tree.inner_numbers.is_empty()
         || !tree.spaces.is_empty()
         || match tree.container {
-            // Its engine has created the others. Its init would have to take the terminal of its channels.
-            Some(_) => tree.place_of(1).is_none() || tree.ties.of_job().is_some(),
+            // Its engine has created the others.
+            Some(_) => tree.place_of(1).is_none(),
             None => {
                 tree.place_of(1).is_some()
                     || tree.host_names.is_some()

@@ -41,10 +41,8 @@ impl TreeRestorer {
         let cgroup = || options.proxy_cgroup.clone().map_or_else(agents, Ok);
         let cgroup = self.group.is_some().then(cgroup).transpose();
         let cgroup = cgroup.map_err(VesselError::agent("read the cgroup of the agent"))?;
-        let mut distant = DistantPids::new(tree);
-        // In a new PID namespace the first vessel may have a PID that is free on the host.
-        let pid = Some(distant.take()).filter(|pid| *pid != self.restore_helper.own_pid());
-        let first = self.separate(pid.unwrap_or_else(|| distant.take()), 0)?;
+        let pid = DistantPids::new(tree).last(self.restore_helper.own_pid());
+        let first = self.separate(pid, 0)?;
         self.proxy = Some(Proxy::execute(first, cgroup.as_deref())?);
         Ok(())
     }

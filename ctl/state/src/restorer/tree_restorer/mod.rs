@@ -333,7 +333,7 @@ impl TreeRestorer {
         *self.store.states.get_mut() = participant;
     }
 
-    /// Ends the restore helper, after the module has got the records of [`TreeRestorer::shares`].
+    /// Ends the restore helper and sets up the proxy, after the module has got the records of [`TreeRestorer::shares`].
     pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
         let is_ready = self.sharing == Sharing::Installed
             || self.share_memory(tree)?.is_none() && self.shares(tree)?.is_empty();
@@ -435,13 +435,16 @@ impl TreeRestorer {
             .filter(is_own)
             .inspect(|helper| helper.kill());
         self.deferred_close = None;
-        self.proxy.take().inspect(|proxy| proxy.process.kill());
+        let proxy = self.proxy.take().map(|proxy| proxy.process);
+        proxy.iter().for_each(Vessel::kill);
+        // The spawner waits only for the proxy, whose PID is in use for as long as the restore helper is in its session.
+        let helper = proxy.as_ref().map(|_| &self.restore_helper);
         self.store.created.remove();
         let deadline = Deadline::after(EXIT_TIMEOUT);
-        for vessel in all() {
+        for vessel in all().chain(helper) {
             process::pidfd_wait(vessel.pidfd(), deadline.left());
         }
-        let tids: Vec<u32> = all().flat_map(Vessel::host_tids).collect();
+        let tids: Vec<u32> = all().chain(&proxy).flat_map(Vessel::host_tids).collect();
         self.release_spawner(abi::DISCARD);
         // A retry needs the same PIDs, which are free only once the processes are reaped.
         if let Err(error) = wait_until_free(tids, deadline) {
