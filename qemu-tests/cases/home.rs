@@ -53,6 +53,10 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case("home_prebuilt: a job whose vessel is built before the freeze has its terminal", "home_terminal.py prebuilt"),
+        case(
+            "home_early_proxy: a proxy that starts before the freeze ends with its agent, and suits a PID namespace",
+            "home_parent.py early-proxy",
+        ),
         case("home_screens: vim and top move and go on drawing", "home_terminal.py screens").shares_agents(),
         case(
             "home_attach: a terminal whose ties are severed stays open, and its user attaches to it",

@@ -191,4 +191,34 @@ def commits():
         commit("destination", f"destination:{fault}:kill")
 
 
-main({"waits": waits, "signals": signals, "commits": commits, "shutdown": shutdown})
+def early_proxy() -> None:
+    """The proxy starts before the freeze, and forks the restore helper, whose threads open a user's many files."""
+    fds = range(10, 34)
+    os.makedirs("/srv/early-proxy", exist_ok=True)
+    for fd in fds:
+        Path(f"/srv/early-proxy/{fd}").write_text(f"{fd}\n")
+    child, moved = start(*NOBODY, "bash", "-c", f"exec {JOB} " + " ".join(f"{fd}<{fd}" for fd in fds), cwd="/srv/early-proxy")
+    ask("kill", 1)
+    ask("start", 1, "--fault destination:precopy:end:kill")
+    assert ask("run", 0, f"{TOOL} migrate --strategy pre-copy {moved.pid} node2")[0] != 0
+    ask("await-death", 1)
+    until(1, "! pgrep '^pmig-(vessel|proxy)' && ! pgrep -f ^pmig-proxy")
+    ask("start", 1)
+    assert answer(child, "one").startswith("got one on node1")
+
+    # In a new PID namespace, the host does not show which PIDs the helper and the proxy have.
+    last, pid = "/proc/sys/kernel/ns_last_pid", moved.pid
+    take = f"echo {pid - 1} >{last}; setsid sleep 4242 </dev/null &>/dev/null & test $! = {pid} || kill $!"
+    run(1, f"before=$(cat {last}); until test -e /proc/{pid}; do {take}; done; echo $before >{last}")
+    moved.move(1, *TIES)
+    assert moved.pid != pid, moved.notes
+    assert answer(child, "two").startswith("got two on node2")
+    assert run(1, f"{' '.join(NOBODY)} cat /proc/{moved.pid}/fd/{{10,33}}").split() == ["10", "33"]
+    # The process that has kept the helper's fds is gone.
+    assert run(1, f"pgrep -P $(ps -o ppid= -p {moved.pid})") == str(moved.pid)
+    child.stdin.write("exit 42\n")
+    assert child.wait() == 42
+    ask("run", 1, "pkill -fx 'sleep 4242'")
+
+
+main({"waits": waits, "signals": signals, "commits": commits, "early-proxy": early_proxy, "shutdown": shutdown})
