@@ -78,7 +78,7 @@ fn reply_attr(client: &mut Client, id: NodeId, reply: ReplyAttr) {
         let again = move |client: &mut Client| reply_attr(client, id, reply);
         return client
             .notifier
-            .after_invalidating(id, Stale::Attributes, again);
+            .after_invalidating_listed(id, Stale::Attributes, again);
     }
     reply_attr_for(client, id, time, reply);
 }

@@ -111,7 +111,7 @@ impl Client {
             // The notifier keeps the order.
             Some(last) => self
                 .notifier
-                .after_invalidating(last, Stale::Attributes, answer),
+                .after_invalidating_listed(last, Stale::Attributes, answer),
             None => answer(self),
         }
     }

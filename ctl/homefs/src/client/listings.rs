@@ -5,7 +5,8 @@
 //!
 //! With `FOPEN_CACHE_DIR` the kernel repeats it, also after a rewind (`fuse_readdir_cached()`, fs/fuse/readdir.c). So only a
 //! leased directory gets that flag, and its pages are dropped before the lease ends. All open files with the flag fill one
-//! cache, where the entries of two listings could mix. So only one at a time has it.
+//! cache, where the entries of two listings could mix. So only one at a time has it. After a pass that has stopped early, the
+//! kernel may never complete that cache, and then asks for each listing.
 //!
 //! This program or its notifier may be late for the end of a term. But the kernel renews expired attributes before each pass. So
 //! those of such a directory expire with the term, and their renewal waits until the pages are dropped.
@@ -71,7 +72,7 @@ impl Client {
             true => answer(self),
             false => self
                 .notifier
-                .after_invalidating(id, Stale::Attributes, answer),
+                .after_invalidating_listed(id, Stale::Attributes, answer),
         }
     }
 
@@ -130,7 +131,8 @@ impl Client {
                         node.cached.listing_drops = node.cached.listing_drops.saturating_sub(1);
                     }
                 };
-                self.notifier.after_invalidating(id, Stale::Pages, dropped);
+                self.notifier
+                    .after_invalidating_listed(id, Stale::Pages, dropped);
                 last = Some(id);
             }
         }
@@ -190,7 +192,7 @@ impl Client {
             if entries.is_empty() {
                 return self
                     .notifier
-                    .after_invalidating(id, Stale::Pages, |_| reply.ok());
+                    .after_invalidating_listed(id, Stale::Pages, |_| reply.ok());
             }
         }
         fill(reply, entries);

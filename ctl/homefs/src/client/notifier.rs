@@ -2,7 +2,8 @@
 //! Invalidates the kernel's caches.
 //!
 //! The kernel locks the directory of an entry and each page for that, which a task may hold while it waits for the client.
-//! So entries have a thread, and inodes another. The client's own never notifies: an unmount makes it wait for those.
+//! So entries have a thread, and inodes another, which also waits for the server to take dirty pages. The listings of directories
+//! must not, and have a third. The client's own never notifies: an unmount makes it wait for those.
 
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
@@ -29,10 +30,13 @@ pub(super) enum Stale {
     Pages,
 }
 
+type Inodes<C> = mpsc::Sender<(NodeId, Stale, Option<Work<C>>)>;
+
 /// Its threads end only with it, so sending to them cannot fail.
 pub(super) struct Notifier<C> {
     entries: mpsc::Sender<Entry>,
-    inodes: mpsc::Sender<(NodeId, Stale, Option<Work<C>>)>,
+    inodes: Inodes<C>,
+    listings: Inodes<C>,
 }
 
 /// Sends a notification until the kernel has taken it, or has nothing that it could be about.
@@ -69,10 +73,15 @@ impl<C: Served> Notifier<C> {
                 report(&sender, deliver(expire));
             }
         })?;
-        let ((inodes, all), client) = (
-            mpsc::channel::<(NodeId, Stale, Option<Work<C>>)>(),
-            client.clone(),
-        );
+        Ok(Self {
+            entries,
+            inodes: Self::start_queue(kernel.clone(), client.clone())?,
+            listings: Self::start_queue(kernel, client.clone())?,
+        })
+    }
+
+    fn start_queue(kernel: fuser::Notifier, client: Sender<C>) -> io::Result<Inodes<C>> {
+        let (queue, all): (Inodes<C>, _) = mpsc::channel();
         thread::Builder::new().spawn(move || {
             for (node, stale, then) in all {
                 let start = if matches!(stale, Stale::Pages) { 0 } else { -1 };
@@ -83,7 +92,7 @@ impl<C: Served> Notifier<C> {
                 then.into_iter().for_each(|work| client.push(work));
             }
         })?;
-        Ok(Self { entries, inodes })
+        Ok(queue)
     }
 
     pub(super) fn expire_entry(&self, entry: Entry) {
@@ -101,6 +110,16 @@ impl<C: Served> Notifier<C> {
         then: impl FnOnce(&mut C) + Send + 'static,
     ) {
         let _ = self.inodes.send((node, stale, Some(Box::new(then))));
+    }
+
+    /// The same for a directory whose listing the kernel may repeat. It keeps the order of these calls only.
+    pub(super) fn after_invalidating_listed(
+        &self,
+        node: NodeId,
+        stale: Stale,
+        then: impl FnOnce(&mut C) + Send + 'static,
+    ) {
+        let _ = self.listings.send((node, stale, Some(Box::new(then))));
     }
 }
 

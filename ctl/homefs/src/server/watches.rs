@@ -57,7 +57,7 @@ struct Watch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Own {
     Write(NodeNumber),
-    /// Nobody else had it open, so the close of another process follows an event for its open.
+    /// No other process had it open, so the close of another process follows an event for its open.
     Close(NodeNumber),
 }
 

@@ -116,7 +116,7 @@ for number in range(200):
     with open(f'new/{number}', 'wb') as file: file.write(bytes(4096))";
     let [made, removed] = Served::view().costs("os.mkdir('new')", [create, "shutil.rmtree('new')"]);
     assert!(made.fuse_requests < 200 * 6 + 20, "{made:?}");
-    // The lookup, the open and the write. Nobody waits for the close.
+    // The lookup, the open and the write. The close is not waited for.
     assert!(made.round_trips < 200 * 3 + 20, "{made:?}");
     assert!(made.messages < 200 * 4 + 20, "{made:?}");
     assert!(made.notifications < 20, "{made:?}");
