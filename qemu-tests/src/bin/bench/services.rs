@@ -3,6 +3,7 @@
 //! What systemd adds to the total time of a migration.
 
 use anyhow::Result;
+use qemu_tests::agents::TOOL;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 use qemu_tests::Mode;
@@ -28,7 +29,7 @@ pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
         // These also wait for the reloads that follow the migration.
         node1.run_ok("! systemctl is-active small")?;
         node2.run_ok("systemctl is-active small && systemctl stop small")?;
-        node1.run_ok("pmigctl set-aside --take-back small.service")?;
+        node1.run_ok(&format!("{TOOL} set-aside --take-back small.service"))?;
         Ok(time)
     };
     let alone = || {
