@@ -216,6 +216,9 @@ def early_proxy() -> None:
     assert run(1, f"{' '.join(NOBODY)} cat /proc/{moved.pid}/fd/{{10,33}}").split() == ["10", "33"]
     # The process that has kept the helper's fds is gone.
     assert run(1, f"pgrep -P $(ps -o ppid= -p {moved.pid})") == str(moved.pid)
+    # Its relays do not spin.
+    nanoseconds = "$(($(for pid in $(pgrep ^pmig-); do cut -d' ' -f1 /proc/$pid/task/*/schedstat; done | paste -sd+)))"
+    until(1, f"before={nanoseconds} && sleep 1 && test $(({nanoseconds} - before)) -lt 100000000")
     child.stdin.write("exit 42\n")
     assert child.wait() == 42
     ask("run", 1, "pkill -fx 'sleep 4242'")
