@@ -42,6 +42,7 @@ const OF_THE_MAIN_RUN: &[Headline] = &[
     ("files ÷ NFS | read 32 MiB", "It reads a file of 32 MiB", "NFS"),
     ("files ÷ NFS | read that file again", "It reads that again", "NFS"),
     ("files ÷ NFS | write 2,000 lines to a log", "It writes 2,000 lines to a log", "NFS"),
+    ("files ÷ NFS | list a tree 30 directories deep, 200 times", "It lists a tree 30 directories deep, 200 times", "NFS"),
     ("far host | what the delay adds to the pause of a job", "What a round trip of 300 ms adds to the pause of a program", "one round trip"),
     ("far host | what the delay adds to the pause of a visitor", "The same for a visitor with 100 open files", "one round trip"),
     ("far host | throughput of pages", "Throughput of pages with a round trip of 30 ms", "no delay"),
