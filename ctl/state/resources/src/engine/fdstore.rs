@@ -3,7 +3,6 @@
 //! until they [install](crate::fdtable::restore::install) their own.
 
 use crate::engine::needs::Needs;
-use crate::engine::proxy::ProxyChannels;
 use crate::engine::states::States;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
@@ -17,6 +16,7 @@ use pmig_image::file::OpenFile;
 use pmig_image::process::Image;
 use pmig_image::tree::Tree;
 use pmig_image::tree::Uses;
+use pmig_relay::setup::Setup;
 use pmig_vessels::batch::Batch;
 use pmig_vessels::batch::BATCH;
 use pmig_vessels::cleanup_list::CleanupList;
@@ -42,6 +42,13 @@ use std::sync::Arc;
 
 /// Maximum fd of temporary file descriptors that are open at once.
 pub(crate) const SPARE: usize = 9;
+
+/// The proxy's side of the relayed files.
+#[derive(Debug)]
+pub struct ProxyChannels {
+    pub(crate) setup: Setup,
+    pub(crate) files: Vec<OwnedFd>,
+}
 
 /// The fds at which the restore helper holds the open files of the tree.
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@
 use crate::engine::fd_passing::give;
 use crate::engine::fd_passing::make_mailbox;
 use crate::engine::fd_passing::Recipient;
+use crate::engine::fdstore::ProxyChannels;
 use crate::engine::needs::Needs;
 use linux_raw_sys::ioctl::TIOCSCTTY;
 use pmig_host::error::VesselError;
@@ -11,7 +12,6 @@ use pmig_host::view;
 use pmig_relay::mailbox;
 use pmig_relay::poll;
 use pmig_relay::program;
-use pmig_relay::setup::Setup;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::terminal;
@@ -72,13 +72,6 @@ pub(crate) fn open_master(vessel: &Vessel) -> Result<(u32, OwnedFd), VesselError
     let fd = vessel.run(&list)?.of(opened) as u32;
     let master = process::copy_descriptor((vessel.pid(), fd));
     Ok((fd, master.map_err(VesselError::agent(WHAT))?))
-}
-
-/// The proxy's side of the relayed files.
-#[derive(Debug)]
-pub struct ProxyChannels {
-    pub(crate) setup: Setup,
-    pub(crate) files: Vec<OwnedFd>,
 }
 
 /// The parent of the restore helper, and after its exit of the processes.
