@@ -100,22 +100,31 @@ pub(super) fn attr(node: INodeNo) -> impl FnOnce(&mut Client, Answered, ReplyAtt
     }
 }
 
-/// Returns how long the kernel may keep the attributes and the entry in the reply to a lookup.
-pub(super) fn reply_times(client: &mut Client, id: NodeId) -> [Duration; 2] {
-    let of_attributes = client.kernel_attributes_time(id);
-    client.nodes.get(id).map_or([NO_CACHE; 2], |node| {
-        match client.nodes.inode_number(id) == id {
-            _ if node.pin.is_some() => [NO_CACHE, FOREVER],
-            true => [of_attributes, node.cached.entry_time()],
-            // That reply has the ID as `st_ino`.
-            false => [NO_CACHE, node.cached.entry_time()],
-        }
-    })
+/// What a reply with an entry is to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Naming {
+    Lookup,
+    /// The kernel takes these attributes even if an invalidation has overtaken them (`fuse_iget()` without a version). The server
+    /// reports a change only once, so a file would keep its first size while it is open.
+    Creation,
 }
 
-fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
+/// Returns how long the kernel may keep the attributes and the entry in a reply.
+pub(super) fn reply_times(client: &mut Client, id: NodeId, naming: Naming) -> [Duration; 2] {
+    let of_attributes = client.kernel_attributes_time(id);
+    // The reply has the ID as `st_ino`.
+    let may_cache = naming == Naming::Lookup && client.nodes.inode_number(id) == id;
+    match client.nodes.get(id) {
+        None => [NO_CACHE; 2],
+        Some(node) if node.pin.is_some() => [NO_CACHE, FOREVER],
+        Some(node) if may_cache => [of_attributes, node.cached.entry_time()],
+        Some(node) => [NO_CACHE, node.cached.entry_time()],
+    }
+}
+
+fn reply_entry(client: &mut Client, id: NodeId, naming: Naming, reply: ReplyEntry) {
     client.nodes.count_lookup(id);
-    let [of_attributes, of_entry] = reply_times(client, id);
+    let [of_attributes, of_entry] = reply_times(client, id, naming);
     if let Some(node) = client.nodes.get_mut(id) {
         node.cached.give(&node.attributes);
         reply.entry_with_ttls(
@@ -127,11 +136,11 @@ fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
     }
 }
 
-fn found(entry: Entry) -> impl FnOnce(&mut Client, Answered, ReplyEntry) {
+fn found(entry: Entry, naming: Naming) -> impl FnOnce(&mut Client, Answered, ReplyEntry) {
     move |client, answer, reply| {
         if let Some(status) = answer.outcome.status() {
             let id = client.found(Some(&entry), &status, &answer);
-            reply_entry(client, id, reply);
+            reply_entry(client, id, naming, reply);
         }
     }
 }
@@ -180,7 +189,7 @@ impl Requests {
     pub(super) fn look_up(&self, request: &Request, entry: Entry, reply: ReplyEntry) {
         self.with(request, move |client, caller| {
             if let Some(id) = client.nodes.pinned(&entry) {
-                return reply_entry(client, id, reply);
+                return reply_entry(client, id, Naming::Lookup, reply);
             }
             if client.is_absent(&entry) {
                 return reply.error(Errno::ENOENT);
@@ -189,7 +198,7 @@ impl Requests {
                 .take_prefetched(&entry)
                 .filter(|_| !client.retries.contains(caller.tid))
             {
-                return reply_entry(client, id, reply);
+                return reply_entry(client, id, Naming::Lookup, reply);
             }
             let Some(place) = client.nodes.place_of(&entry) else {
                 return reply.error(Errno::ENOENT);
@@ -200,7 +209,7 @@ impl Requests {
                 caller,
                 (stat, Context::default()),
                 &[],
-                sequel(reply, found(entry)),
+                sequel(reply, found(entry, Naming::Lookup)),
             );
         });
     }
@@ -284,7 +293,7 @@ impl Requests {
                 caller,
                 (Call::Create(place, new, creator), context),
                 &[],
-                sequel(reply, found(entry)),
+                sequel(reply, found(entry, Naming::Creation)),
             );
         });
     }

@@ -9,6 +9,7 @@ use crate::client::cached::Listing;
 use crate::client::calls::creator;
 use crate::client::calls::reply_times;
 use crate::client::calls::sequel;
+use crate::client::calls::Naming;
 use crate::client::calls::Requests;
 use crate::client::calls::GENERATION;
 use crate::client::nodes::Entry;
@@ -309,8 +310,10 @@ impl Requests {
                     let id = client.found(entry.as_ref(), &status, &answer);
                     client.nodes.count_lookup(id);
                     let how = client.opened(id, (handle, flags), &status, answer);
-                    let ([of_attributes, of_entry], own) =
-                        (reply_times(client, id), attributes(&status.attributes, id));
+                    let ([of_attributes, of_entry], own) = (
+                        reply_times(client, id, Naming::Creation),
+                        attributes(&status.attributes, id),
+                    );
                     reply.created_with_ttls(
                         &of_attributes,
                         &of_entry,

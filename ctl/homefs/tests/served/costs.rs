@@ -115,7 +115,7 @@ fn a_new_file_costs_three_round_trips_and_its_removal_one() {
 for number in range(200):
     with open(f'new/{number}', 'wb') as file: file.write(bytes(4096))";
     let [made, removed] = Served::view().costs("os.mkdir('new')", [create, "shutil.rmtree('new')"]);
-    assert!(made.fuse_requests < 200 * 6 + 20, "{made:?}");
+    assert!(made.fuse_requests < 200 * 7 + 20, "{made:?}");
     // The lookup, the open and the write. The close is not waited for.
     assert!(made.round_trips < 200 * 3 + 20, "{made:?}");
     assert!(made.messages < 200 * 4 + 20, "{made:?}");

@@ -163,3 +163,41 @@ for lock in (fcntl.flock, fcntl.lockf):
     rig.at_home("chmod 666 code");
     assert_eq!(rig.python(script), "b'copy' b'home' EAGAIN\n".repeat(2));
 }
+
+/// A busy process keeps the creator from its CPU, so the invalidation reaches the kernel before the new inode does.
+#[test]
+#[ignore = "needs root"]
+fn a_lock_shows_what_was_written_at_home_while_another_file_was_created() {
+    let script = "
+def create(name):
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    fd = os.open(name, os.O_RDWR | os.O_CREAT); fcntl.flock(os.open('lock', os.O_RDONLY), fcntl.LOCK_EX)
+    os._exit(os.fstat(fd).st_size)
+os.sched_setaffinity(0, [max(os.sched_getaffinity(0))]); lock = open(H + '/lock', 'w')
+for name in 'abcde':
+    fcntl.flock(lock, fcntl.LOCK_EX); child = os.fork() or create(name)
+    until(lambda: os.path.exists(f'{H}/{name}'))
+    with open(f'{H}/{name}', 'w') as file: file.write('row')
+    end = time.monotonic() + 0.06
+    while time.monotonic() < end: pass
+    fcntl.flock(lock, fcntl.LOCK_UN); print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
+    assert_eq!(Served::slow().python(script), "3\n".repeat(5));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn sqlite_keeps_the_rows_that_home_commits_while_a_visitor_creates_the_wal() {
+    let script = "
+os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])
+for n in range(3):
+    create(n); child = os.fork() or (os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)), os._exit(insert(f'{n}', 3)))
+    until(lambda: os.path.exists(f'{H}/{n}-wal')); committed = insert(f'{H}/{n}', 25)
+    end = time.monotonic() + 0.06
+    while time.monotonic() < end: pass
+    committed += os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    print(committed - rows(n))";
+    assert_eq!(
+        Served::slow().python(&format!("{WAL}{script}")),
+        "0\n".repeat(3)
+    );
+}
