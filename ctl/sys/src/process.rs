@@ -196,6 +196,13 @@ pub fn pidfd_wait(process: BorrowedFd<'_>, timeout: Duration) -> bool {
     poll(&mut [PollFd::new(process, PollFlags::POLLIN)], timeout) == Ok(1)
 }
 
+/// Waits up to `timeout` until the process is reaped, and returns whether it is.
+pub fn pidfd_wait_reaped(process: BorrowedFd<'_>, timeout: Duration) -> bool {
+    let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
+    // Only `POLLHUP` needs no request (`pidfd_poll()`).
+    poll(&mut [PollFd::new(process, PollFlags::empty())], timeout) == Ok(1)
+}
+
 /// Sets a resource limit of a process.
 pub fn set_limit(pid: u32, resource: u32, soft: u64, hard: u64) -> io::Result<()> {
     let limit = libc::rlimit64 {
@@ -495,6 +502,20 @@ mod tests {
     use super::*;
 
     use crate::procfs::status::Status;
+    use std::os::fd::AsFd;
+    use std::process::Command;
+
+    #[test]
+    fn a_zombie_has_exited_and_is_not_yet_reaped() -> io::Result<()> {
+        let (mut child, long) = (Command::new("true").spawn()?, Duration::from_secs(60));
+        let pidfd = pidfd_open(child.id())?;
+        assert!(pidfd_wait(pidfd.as_fd(), long));
+        assert!(!pidfd_wait_reaped(pidfd.as_fd(), Duration::ZERO));
+        let parent = std::thread::spawn(move || child.wait());
+        assert!(pidfd_wait_reaped(pidfd.as_fd(), long));
+        assert!(parent.join().expect("no panic")?.success());
+        Ok(())
+    }
 
     #[test]
     fn capabilities_are_those_that_procfs_shows() {

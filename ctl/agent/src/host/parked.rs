@@ -86,10 +86,8 @@ pub(crate) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
 fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
     let deadline = Deadline::after(REAP_LIMIT);
     for (_, pidfd) in killed {
-        process::pidfd_wait(pidfd.as_fd(), deadline.left());
-        // A zombie still takes signals. procfs cannot tell, since a visitor's stand-in gets its PID at once.
-        let is_reaped = || process::pidfd_send_signal(pidfd.as_fd(), 0).is_err();
-        deadline.wait_until(Duration::from_millis(1), is_reaped);
+        // procfs cannot tell, since a visitor's stand-in gets its PID at once.
+        process::pidfd_wait_reaped(pidfd.as_fd(), deadline.left());
     }
 }
 
