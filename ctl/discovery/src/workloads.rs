@@ -44,7 +44,7 @@ pub(crate) fn service(
         properties: query(unit)?,
         processes: processes.own.iter().collect(),
     };
-    let findings = service.claims(host, &catalog)?;
+    let findings = service.claims_and_logs(host, &catalog)?;
     let claims = findings.claims.clone();
     let related = processes
         .staying

@@ -178,7 +178,21 @@ impl Service<'_> {
         })
     }
 
+    /// Leaves out its logs, which take a search of dpkg's lists for each file in `/var/log`.
     pub(crate) fn claims(&self, host: &Host, catalog: &Catalog) -> io::Result<Findings> {
+        self.search(host, catalog, |_| Ok(Vec::new()))
+    }
+
+    pub(crate) fn claims_and_logs(&self, host: &Host, catalog: &Catalog) -> io::Result<Findings> {
+        self.search(host, catalog, |search| search.logs())
+    }
+
+    fn search(
+        &self,
+        host: &Host,
+        catalog: &Catalog,
+        logs: fn(&Search<'_>) -> io::Result<Vec<Log>>,
+    ) -> io::Result<Findings> {
         let mut search = Search {
             host,
             catalog,
@@ -197,7 +211,7 @@ impl Service<'_> {
         search.open_files()?;
         search.accounts()?;
         search.logins()?;
-        let mut logs = search.logs()?;
+        let mut logs = logs(&search)?;
         search.confine_to_user(&mut logs)?;
         Ok(Findings {
             logs,

@@ -359,7 +359,9 @@ pub fn compare(
             found.extend(missing.map(|object| Found::new(&FIREWALL_DIFFERS, object)));
         }
         found.extend(peers::compare(host, comparison, inhabitants)?);
-        found.extend(neighbours::compare(host, comparison, inhabitants)?);
+        found.extend(manager::with_one_connection(|| {
+            neighbours::compare(host, comparison, inhabitants)
+        })?);
         found.extend(jobs::compare(host, comparison, &scheduled_jobs(host)?)?);
         found.extend(comparison.commands());
         Ok(found)
