@@ -67,7 +67,6 @@ impl Client {
         (node.attributes, node.cached.asked_at) = (status.attributes, Some(answer.asked_at));
         (node.cached.attributes_until, node.cached.is_stale) = (until, false);
         node.cached.is_exclusive = status.is_exclusive && self.origin.is_some();
-        node.cached.is_invalidated = false;
     }
 
     /// Returns the node of a file that an answer has found by `entry`.
@@ -136,11 +135,14 @@ impl Client {
         node.cached.is_exclusive = false;
         node.cached.pages.take_if(|_| with_pages);
         // Each new entry in a directory would cost a notification. The kernel may have fetched an ACL since the last one.
-        let was_invalidated = std::mem::replace(&mut node.cached.is_invalidated, true);
-        // The next open drops the pages of a closed file.
-        if with_pages && !node.handles.is_empty() {
+        let had_attributes = std::mem::take(&mut node.cached.has_attributes);
+        // The next open drops the pages of a closed file. A needless invalidation could overtake the `GETATTR` of a lock's new holder.
+        let is_open = with_pages && !node.handles.is_empty();
+        node.cached.may_have_grown |= is_open;
+        if is_open && (std::mem::take(&mut node.cached.has_pages) || node.attributes.is_directory())
+        {
             self.notifier.invalidate(id, Stale::Pages);
-        } else if !was_invalidated || caches_acls {
+        } else if had_attributes || caches_acls {
             self.notifier.invalidate(id, Stale::Attributes);
         }
     }

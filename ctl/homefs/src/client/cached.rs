@@ -53,8 +53,12 @@ pub(super) struct Cached {
     pub(super) pages: Option<Stamp>,
     /// The version whose attributes the kernel was last given.
     pub(super) given: Option<Stamp>,
-    /// Whether the kernel has been told to drop the attributes that it was last given.
-    pub(super) is_invalidated: bool,
+    /// Whether the kernel may still use attributes without asking, once the queued notifications are delivered.
+    pub(super) has_attributes: bool,
+    /// The same for pages. Each comes from a read or a write.
+    pub(super) has_pages: bool,
+    /// Whether home has written to it since its size was asked for a lock.
+    pub(super) may_have_grown: bool,
     /// The kernel's `i_size`.
     pub(super) size: u64,
     /// The data that has come with an open, until the kernel has read it.
@@ -88,7 +92,6 @@ impl Cached {
     /// Notes that the kernel gets these attributes.
     pub(super) fn give(&mut self, own: &Attributes) {
         (self.given, self.size) = (Some(stamp(own)), own.size);
-        self.is_invalidated = false;
     }
 
     /// Notes that the file has changed, or is about to.

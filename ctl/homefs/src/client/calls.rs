@@ -87,6 +87,7 @@ fn reply_attr_for(client: &mut Client, id: NodeId, time: Duration, reply: ReplyA
     let inode = client.nodes.inode_number(id);
     if let Some(node) = client.nodes.get_mut(id) {
         node.cached.give(&node.attributes);
+        node.cached.has_attributes |= !time.is_zero();
         reply.attr(&time, &attributes(&node.attributes, inode));
     }
 }
@@ -100,47 +101,37 @@ pub(super) fn attr(node: INodeNo) -> impl FnOnce(&mut Client, Answered, ReplyAtt
     }
 }
 
-/// What a reply with an entry is to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Naming {
-    Lookup,
-    /// The kernel takes these attributes even if an invalidation has overtaken them (`fuse_iget()` without a version). The server
-    /// reports a change only once, so a file would keep its first size while it is open.
-    Creation,
+/// Returns how long the kernel may keep an entry. It may never keep the attributes that come with one: an invalidation is lost
+/// until it has made the inode (`fuse_iget()`), and the server reports a change only once.
+pub(super) fn entry_time(client: &Client, id: NodeId) -> Duration {
+    client
+        .nodes
+        .get(id)
+        .map_or(NO_CACHE, |node| match node.pin {
+            Some(_) => FOREVER,
+            None => node.cached.entry_time(),
+        })
 }
 
-/// Returns how long the kernel may keep the attributes and the entry in a reply.
-pub(super) fn reply_times(client: &mut Client, id: NodeId, naming: Naming) -> [Duration; 2] {
-    let of_attributes = client.kernel_attributes_time(id);
-    // The reply has the ID as `st_ino`.
-    let may_cache = naming == Naming::Lookup && client.nodes.inode_number(id) == id;
-    match client.nodes.get(id) {
-        None => [NO_CACHE; 2],
-        Some(node) if node.pin.is_some() => [NO_CACHE, FOREVER],
-        Some(node) if may_cache => [of_attributes, node.cached.entry_time()],
-        Some(node) => [NO_CACHE, node.cached.entry_time()],
-    }
-}
-
-fn reply_entry(client: &mut Client, id: NodeId, naming: Naming, reply: ReplyEntry) {
+fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
     client.nodes.count_lookup(id);
-    let [of_attributes, of_entry] = reply_times(client, id, naming);
+    let time = entry_time(client, id);
     if let Some(node) = client.nodes.get_mut(id) {
         node.cached.give(&node.attributes);
         reply.entry_with_ttls(
-            &of_attributes,
-            &of_entry,
+            &NO_CACHE,
+            &time,
             &attributes(&node.attributes, id),
             GENERATION,
         );
     }
 }
 
-fn found(entry: Entry, naming: Naming) -> impl FnOnce(&mut Client, Answered, ReplyEntry) {
+fn found(entry: Entry) -> impl FnOnce(&mut Client, Answered, ReplyEntry) {
     move |client, answer, reply| {
         if let Some(status) = answer.outcome.status() {
             let id = client.found(Some(&entry), &status, &answer);
-            reply_entry(client, id, naming, reply);
+            reply_entry(client, id, reply);
         }
     }
 }
@@ -189,7 +180,7 @@ impl Requests {
     pub(super) fn look_up(&self, request: &Request, entry: Entry, reply: ReplyEntry) {
         self.with(request, move |client, caller| {
             if let Some(id) = client.nodes.pinned(&entry) {
-                return reply_entry(client, id, Naming::Lookup, reply);
+                return reply_entry(client, id, reply);
             }
             if client.is_absent(&entry) {
                 return reply.error(Errno::ENOENT);
@@ -198,7 +189,7 @@ impl Requests {
                 .take_prefetched(&entry)
                 .filter(|_| !client.retries.contains(caller.tid))
             {
-                return reply_entry(client, id, Naming::Lookup, reply);
+                return reply_entry(client, id, reply);
             }
             let Some(place) = client.nodes.place_of(&entry) else {
                 return reply.error(Errno::ENOENT);
@@ -209,7 +200,7 @@ impl Requests {
                 caller,
                 (stat, Context::default()),
                 &[],
-                sequel(reply, found(entry, Naming::Lookup)),
+                sequel(reply, found(entry)),
             );
         });
     }
@@ -293,7 +284,7 @@ impl Requests {
                 caller,
                 (Call::Create(place, new, creator), context),
                 &[],
-                sequel(reply, found(entry, Naming::Creation)),
+                sequel(reply, found(entry)),
             );
         });
     }

@@ -15,6 +15,7 @@ use crate::protocol::LockAction;
 use crate::protocol::Request as Call;
 use fuser::Errno;
 use fuser::FileHandle;
+use fuser::INodeNo;
 use fuser::LockOwner;
 use fuser::LockType;
 use fuser::ReplyEmpty;
@@ -52,9 +53,7 @@ impl Client {
     fn lock(&mut self, caller: Caller, node: NodeId, lock: Lock, reply: ReplyEmpty) {
         let is_taken = matches!(lock.action, LockAction::Try | LockAction::Wait);
         let then = move |client: &mut Self, _, reply: ReplyEmpty| match is_taken {
-            true => client
-                .notifier
-                .after_invalidating(node, Stale::Pages, |_| reply.ok()),
+            true => client.grant(caller, node, lock.handle, reply),
             false => reply.ok(),
         };
         self.call(
@@ -94,8 +93,11 @@ impl Requests {
             ..lock_of((handle, LockOwner(handle.0), 0), WHOLE, kind, false)
         };
         let make = move |client: &mut Client| client.note_lock(&mut lock).map(|_| Call::Lock(lock));
-        self.call((request, &[]), reply, make, |_, _, reply| {
-            reply.ioctl(0, &[])
+        self.call((request, &[]), reply, make, |client, _, reply| {
+            // The lock may guard files whose invalidations are still queued.
+            client
+                .notifier
+                .after_invalidating(INodeNo::ROOT.0, Stale::Nothing, |_| reply.ioctl(0, &[]));
         });
     }
 

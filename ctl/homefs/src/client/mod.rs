@@ -22,7 +22,8 @@ mod queue;
 mod read_ahead;
 mod replies;
 mod retries;
-pub(crate) mod state;
+pub(crate) mod sizes;
+mod state;
 mod writes;
 
 use crate::client::callers::Caller;

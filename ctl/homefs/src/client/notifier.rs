@@ -22,12 +22,16 @@ use std::time::Duration;
 /// The pause before a notification is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// What is out of date in an inode. Its attributes always are.
+/// What is out of date in an inode.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stale {
+    /// Only what earlier notifications name.
+    Nothing,
     Attributes,
-    /// Dirty pages are written back first.
+    /// The attributes too. Dirty pages are written back first.
     Pages,
+    /// The file has grown, and has this last byte at this offset.
+    Size(u64, u8),
 }
 
 type Inodes<C> = mpsc::Sender<(NodeId, Stale, Option<Work<C>>)>;
@@ -84,11 +88,13 @@ impl<C: Served> Notifier<C> {
         let (queue, all): (Inodes<C>, _) = mpsc::channel();
         thread::Builder::new().spawn(move || {
             for (node, stale, then) in all {
-                let start = if matches!(stale, Stale::Pages) { 0 } else { -1 };
-                report(
-                    &client,
-                    deliver(|| kernel.inval_inode(INodeNo(node), start, 0)),
-                );
+                let notify = || match stale {
+                    Stale::Nothing => Ok(()),
+                    Stale::Attributes => kernel.inval_inode(INodeNo(node), -1, 0),
+                    Stale::Pages => kernel.inval_inode(INodeNo(node), 0, 0),
+                    Stale::Size(offset, byte) => kernel.store(INodeNo(node), offset, &[byte]),
+                };
+                report(&client, deliver(notify));
                 then.into_iter().for_each(|work| client.push(work));
             }
         })?;

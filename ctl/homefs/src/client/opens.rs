@@ -7,11 +7,11 @@
 use crate::client::cached::stamp;
 use crate::client::cached::Listing;
 use crate::client::calls::creator;
-use crate::client::calls::reply_times;
+use crate::client::calls::entry_time;
 use crate::client::calls::sequel;
-use crate::client::calls::Naming;
 use crate::client::calls::Requests;
 use crate::client::calls::GENERATION;
+use crate::client::calls::NO_CACHE;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
@@ -118,6 +118,7 @@ impl Client {
                 == libc::O_RDONLY)
                 .then_some(own),
             is_cached,
+            is_readable: flags & libc::O_ACCMODE != libc::O_WRONLY,
             was_locked: false,
             pass: Pass::Unread,
             error: None,
@@ -154,17 +155,21 @@ impl Client {
         }
     }
 
-    /// Runs `then` once the kernel has no other attributes than those that an open has found. An invalidation may still be
-    /// queued, or have come before the kernel had the inode.
+    /// Runs `then` once the kernel has no other attributes than those that an open has found. An invalidation may still be queued.
     fn update_kernel(&mut self, id: NodeId, status: &Status, then: impl FnOnce() + Send + 'static) {
-        let own = &status.attributes;
-        let given = self.nodes.get(id).and_then(|node| node.cached.given);
-        match own.is_directory() || (status.is_watched && given == Some(stamp(own))) {
-            true => then(),
-            false => self
-                .notifier
-                .after_invalidating(id, Stale::Attributes, |_| then()),
+        let (own, caches_acls) = (&status.attributes, self.checks_permissions());
+        let Some(cached) = self.nodes.get_mut(id).map(|node| &mut node.cached) else {
+            return then();
+        };
+        if own.is_directory() || (status.is_watched && cached.given == Some(stamp(own))) {
+            return then();
         }
+        // A needless one would make the kernel discard the `GETATTR` of another task.
+        let stale = match std::mem::take(&mut cached.has_attributes) || caches_acls {
+            true => Stale::Attributes,
+            false => Stale::Nothing,
+        };
+        self.notifier.after_invalidating(id, stale, |_| then());
     }
 
     /// Returns whether a file is larger than a kernel believes that has not looked it up. Only that sets `i_size` for `splice`
@@ -310,14 +315,10 @@ impl Requests {
                     let id = client.found(entry.as_ref(), &status, &answer);
                     client.nodes.count_lookup(id);
                     let how = client.opened(id, (handle, flags), &status, answer);
-                    let ([of_attributes, of_entry], own) = (
-                        reply_times(client, id, Naming::Creation),
-                        attributes(&status.attributes, id),
-                    );
                     reply.created_with_ttls(
-                        &of_attributes,
-                        &of_entry,
-                        &own,
+                        &NO_CACHE,
+                        &entry_time(client, id),
+                        &attributes(&status.attributes, id),
                         GENERATION,
                         FileHandle(handle),
                         how,
@@ -347,6 +348,10 @@ impl Requests {
             reply.data(&answer.data);
         };
         self.with(request, move |client, caller| {
+            let id = client.files.get(&handle.0).map(|file| file.node);
+            if let Some(node) = id.and_then(|id| client.nodes.get_mut(id)) {
+                node.cached.has_pages |= !is_direct;
+            }
             match client.take_content(handle.0, offset, size) {
                 Some(bytes) => reply.data(&bytes),
                 None => client.call(caller, (read, Context::default()), &[], sequel(reply, data)),

@@ -115,6 +115,7 @@ pub(super) struct OpenFile {
     pub(super) read_only: Option<Attributes>,
     /// Whether it goes through the page cache.
     pub(super) is_cached: bool,
+    pub(super) is_readable: bool,
     pub(super) was_locked: bool,
     pub(super) pass: Pass,
     /// The error of a delayed write that no `write` has returned yet, and whether there ever was one.

@@ -81,6 +81,7 @@ impl Client {
             may_delay && (is_fragment || cached.is_exclusive) && self.writes.unanswered < WINDOW;
         let length = write.data.len();
         cached.outdate();
+        cached.has_pages |= file.is_cached;
         // The server does not report this write, and the file's stamp may stay the same.
         cached.pages.take_if(|_| !file.is_cached);
         cached.size = cached.size.max(write.end());

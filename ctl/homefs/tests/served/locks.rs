@@ -2,6 +2,7 @@
 //! File locks, and shared mappings.
 
 use crate::Served;
+use std::time::Duration;
 
 #[test]
 #[ignore = "needs root"]
@@ -164,40 +165,120 @@ for lock in (fcntl.flock, fcntl.lockf):
     assert_eq!(rig.python(script), "b'copy' b'home' EAGAIN\n".repeat(2));
 }
 
-/// A busy process keeps the creator from its CPU, so the invalidation reaches the kernel before the new inode does.
+/// `overtake` runs `work` at home as soon as `child` has created a file there, and keeps that child from its CPU for a moment. So the
+/// invalidation reaches the kernel before the new inode does.
+const OVERTAKE: &str = "
+CPUS = os.sched_getaffinity(0); os.sched_setaffinity(0, [max(CPUS)])
+def overtake(child, name, work):
+    until(lambda: os.path.exists(f'{H}/{name}') or os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT))
+    os.sched_setscheduler(child, os.SCHED_IDLE, os.sched_param(0))
+    result, end = work(), time.monotonic() + 0.1
+    while time.monotonic() < end: pass
+    os.sched_setaffinity(child, CPUS); return result
+";
+
 #[test]
 #[ignore = "needs root"]
 fn a_lock_shows_what_was_written_at_home_while_another_file_was_created() {
     let script = "
 def create(name):
-    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     fd = os.open(name, os.O_RDWR | os.O_CREAT); fcntl.flock(os.open('lock', os.O_RDONLY), fcntl.LOCK_EX)
     os._exit(os.fstat(fd).st_size)
-os.sched_setaffinity(0, [max(os.sched_getaffinity(0))]); lock = open(H + '/lock', 'w')
-for name in 'abcde':
+lock = open(H + '/lock', 'w')
+for name in 'abcdefgh':
     fcntl.flock(lock, fcntl.LOCK_EX); child = os.fork() or create(name)
-    until(lambda: os.path.exists(f'{H}/{name}'))
-    with open(f'{H}/{name}', 'w') as file: file.write('row')
-    end = time.monotonic() + 0.06
-    while time.monotonic() < end: pass
+    overtake(child, name, lambda: open(f'{H}/{name}', 'w').write('row'))
     fcntl.flock(lock, fcntl.LOCK_UN); print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
-    assert_eq!(Served::slow().python(script), "3\n".repeat(5));
+    let sizes = Served::slow().python(&format!("{OVERTAKE}{script}"));
+    assert_eq!(sizes, "3\n".repeat(8));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn sqlite_keeps_the_rows_that_home_commits_while_a_visitor_creates_the_wal() {
     let script = "
-os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])
 for n in range(3):
-    create(n); child = os.fork() or (os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0)), os._exit(insert(f'{n}', 3)))
-    until(lambda: os.path.exists(f'{H}/{n}-wal')); committed = insert(f'{H}/{n}', 25)
-    end = time.monotonic() + 0.06
-    while time.monotonic() < end: pass
+    create(n); child = os.fork() or os._exit(insert(f'{n}', 1))
+    committed = overtake(child, f'{n}-wal', lambda: insert(f'{H}/{n}', 25))
     committed += os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    print(committed - rows(n))";
+    print(committed > 0, committed - rows(n))";
+    let lost = Served::slow().python(&format!("{WAL}{OVERTAKE}{script}"));
+    assert_eq!(lost, "True 0\n".repeat(3));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_stat_sees_a_write_at_home_that_has_overtaken_its_lookup() {
+    let script = "
+def look(name, asks):
+    os.listdir(); os.write(asks, b'.'); os.stat(name); fcntl.flock(os.open('lock', os.O_RDONLY), fcntl.LOCK_EX)
+    os._exit(os.stat(name).st_size)
+lock, (asked, asks) = open(H + '/lock', 'w'), os.pipe()
+for name in 'abcdefgh':
+    open(f'{H}/{name}', 'w').close(); fcntl.flock(lock, fcntl.LOCK_EX); child = os.fork() or look(name, asks)
+    # The lookup has then been answered, and the answer is on its way.
+    os.read(asked, 1); time.sleep(0.02)
+    overtake(child, name, lambda: open(f'{H}/{name}', 'w').write('row'))
+    fcntl.flock(lock, fcntl.LOCK_UN); print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
+    let sizes = Served::slow().python(&format!("{OVERTAKE}{script}"));
+    assert_eq!(sizes, "3\n".repeat(8));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn sendfile_after_a_lock_has_what_home_has_appended() {
+    let script = "
+for size in (5, 4097, 9000):
+    wanted = bytes(n % 251 + 1 for n in range(size)); open(f'{H}/{size}', 'wb').write(wanted[:2])
+    fd, copy = os.open(f'{size}', os.O_RDONLY), os.memfd_create(''); os.read(fd, 9)
+    open(f'{H}/{size}', 'ab').write(wanted[2:]); fcntl.flock(fd, fcntl.LOCK_SH)
+    print(os.sendfile(copy, fd, 0, 99999), os.pread(copy, 99999, 0) == wanted)";
     assert_eq!(
-        Served::slow().python(&format!("{WAL}{script}")),
-        "0\n".repeat(3)
+        Served::new().python(script),
+        "5 True\n4097 True\n9000 True\n"
     );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn lines_that_both_hosts_write_at_the_end_of_a_locked_file_are_all_kept() {
+    let rig = Served::with(|setup| {
+        setup
+            .link
+            .with(|link| link.latency = Duration::from_millis(1))
+    });
+    let script = "
+def append(path, access, mark):
+    for _ in range(25):
+        fd = os.open(path, access); fcntl.lockf(fd, fcntl.LOCK_EX)
+        os.lseek(fd, 0, os.SEEK_END); os.write(fd, b'%d\\n' % mark); os.close(fd); time.sleep(0.008 * (path != 'f'))
+    os._exit(0)
+for access in (os.O_RDWR, os.O_WRONLY):
+    open(H + '/f', 'w').close()
+    children = [os.fork() or append(path, access, n) for n, path in enumerate(3 * ['f'] + 2 * [H + '/f'])]
+    assert not any([os.waitpid(child, 0)[1] for child in children])
+    lines = open(H + '/f').read().split(); print([lines.count(str(n)) for n in range(5)])";
+    assert_eq!(rig.python(script), "[25, 25, 25, 25, 25]\n".repeat(2));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_end_of_a_locked_file_is_where_home_has_cut_it() {
+    let rig = Served::with(|setup| {
+        setup
+            .link
+            .with(|link| link.latency = Duration::from_millis(1))
+    });
+    let script = "
+def work(path):
+    wrong = 0
+    for n in range(40):
+        fd = os.open(path, os.O_RDWR); fcntl.lockf(fd, fcntl.LOCK_EX)
+        wrong += os.lseek(fd, 0, os.SEEK_END) != os.stat(H + '/f').st_size
+        os.write(fd, b'line') if path == 'f' else os.ftruncate(fd, n % 3)
+        os.close(fd); time.sleep(0.008 * (path != 'f'))
+    os._exit(wrong)
+open(H + '/f', 'w').close(); children = [os.fork() or work(path) for path in 3 * ['f'] + 2 * [H + '/f']]
+print([os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) for child in children])";
+    assert_eq!(rig.python(script), "[0, 0, 0, 0, 0]\n");
 }
