@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""For src/bin/bench/restarts.rs: the longest wait of a client on the service's first host, in a migration and in a restart.
+"""For src/bin/bench/services.rs: the longest wait of a client on the service's first host, in a migration and in a restart.
 
 The client connects anew for each request, and tries again if it is refused.
 """
@@ -94,7 +94,7 @@ def compare(unit: str, ask: Callable[[], bool], setup: str, runs: int) -> None:
     run(0, f"systemctl stop {unit}")
     for host in (0, 1):
         free_ports(host, f"{unit}.service")
-    print("WAITS", json.dumps(pairs))
+    print("PAIRS", json.dumps(pairs))
 
 
 if __name__ == "__main__":

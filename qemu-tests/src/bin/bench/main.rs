@@ -10,7 +10,6 @@
 //!
 //! - One guest, and the plots of downtime: the guest is both hosts, and has one CPU on which each instruction takes 4 ns. A
 //!   further process is a sixteenth of the difference between 17 processes and one.
-//! - Service: `sleep` with `Restart=always`.
 //! - Container: three pairs. pmig's has a published port. Docker's has the host's network, since CRIU moves no conntrack
 //!   entries, and is created ahead. Nearly all of Docker's time is spent outside CRIU.
 //! - Ties: with TLS, and with the downtime that `pmigctl` reports.
@@ -40,7 +39,6 @@ mod phases;
 mod plot;
 mod relays;
 mod remote;
-mod restarts;
 mod rival;
 mod services;
 mod shell;
@@ -137,7 +135,7 @@ struct Arguments {
     /// Only compare with the build in this directory of target/pmig/builds, and print that
     #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["only", "json", "page", "native"])]
     against: Vec<String>,
-    /// Only measure the total time of a systemd service
+    /// Only measure the total time of a small service, and the pause of a group
     #[arg(long, conflicts_with = "only")]
     services: bool,
     /// Only measure what the clients of a container see
@@ -323,15 +321,15 @@ fn in_guests(arguments: &Arguments, results: &mut Results) -> Result<()> {
         save(arguments, results)?;
     }
     if restarts || is_main {
-        results.restarts = restarts::measure(&rig, only, runs)?;
+        results.restarts = services::restarts(&rig, only, runs)?;
         save(arguments, results)?;
     }
     if variants || all {
         results.variants = pause::variants(&rig, &arguments.criu, runs)?;
         save(arguments, results)?;
     }
-    if services || all {
-        results.services = services::measure(&rig, runs)?;
+    if services || is_main {
+        results.services = services::costs(&rig, runs)?;
         save(arguments, results)?;
     }
     if containers || all {

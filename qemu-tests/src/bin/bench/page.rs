@@ -36,6 +36,8 @@ const OF_THE_MAIN_RUN: &[Headline] = &[
     ("restart | longest wait of a client of php-fpm", "The same for php-fpm", "`systemctl restart`"),
     ("restart | longest wait of a client of MariaDB", "The same for MariaDB", "`systemctl restart`"),
     ("restart | longest wait of a client of Tomcat", "The same for Tomcat", "`systemctl restart`"),
+    ("service | total time of a small service", "Total time of a service that sleeps", "a job that sleeps"),
+    ("service | pause of six services", "Pause of six services as a group", "the slowest alone"),
     ("files ÷ NFS | stat and read 200 files of 4 KiB", "A visitor reads 200 files of 4 KiB", "NFS"),
     ("files ÷ NFS | read those files again", "It reads them again", "NFS"),
     ("files ÷ NFS | create and remove 200 files", "It creates and removes 200 files", "NFS"),

@@ -1,58 +1,56 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! What systemd adds to the total time of a migration.
+//! Moves of services on stock servers: beside their restart, a job, and each other.
 
-use anyhow::Result;
-use qemu_tests::agents::TOOL;
-use qemu_tests::rig::Rig;
-use qemu_tests::Cluster;
-use qemu_tests::Mode;
-
-use crate::comparison::compare;
 use crate::comparison::Comparison;
-use crate::hosts;
+use anyhow::Context;
+use anyhow::Result;
+use qemu_tests::cluster::Builder;
+use qemu_tests::cluster::Shape;
+use qemu_tests::rig::Rig;
+use qemu_tests::scenario;
 
-const UNIT: &str = "[Service]\nType=exec\nExecStart=/usr/bin/sleep infinity\nRestart=always\n";
+const RESTARTED: [&str; 3] = ["php-fpm", "MariaDB", "Tomcat"];
 
-pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
-    let builder = Cluster::builder().guests(2).mode(Mode::Systemd);
-    let cluster = builder.logs(rig.fresh_logs("bench-services")?).boot()?;
-    let _agents = cluster.with_agents()?;
-    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-    cluster.in_each_guest(|_, guest| {
-        guest.put("/etc/systemd/system/small.service", UNIT.as_bytes(), 0o644)
-    })?;
-    let total = |target: &str| hosts::seconds(&hosts::migrate(&cluster, target)?, "total_us");
-    let service = || {
-        node1.run_ok("systemctl start small")?;
-        let time = total("small.service")?;
-        // These also wait for the reloads that follow the migration.
-        node1.run_ok("! systemctl is-active small")?;
-        node2.run_ok("systemctl is-active small && systemctl stop small")?;
-        node1.run_ok(&format!("{TOOL} set-aside --take-back small.service"))?;
-        Ok(time)
+/// A metric, and the script that prints its pairs.
+type Row = (String, String);
+
+fn measure(rig: &Rig, (logs, cpus): (&str, u32), rows: &[Row]) -> Result<Vec<Comparison>> {
+    let shape = Shape {
+        guest_files: Some("census-guest"),
+        memory_mib: 2048,
+        cpus,
+        most_cpus: vec![cpus],
+        ..Shape::default().stock()
     };
-    let alone = || {
-        let time = total(&node1.start("sleep infinity", "/dev/null")?.to_string())?;
-        node2.run_ok("pkill -x sleep").map(|_| time)
+    let cluster = &Builder::new(shape).logs(rig.fresh_logs(logs)?).boot()?;
+    let servers = &cluster.stock_servers()?;
+    let compare = |(metric, script): &Row| {
+        let output = scenario::play(cluster, servers, script)?;
+        let line = output.lines().find_map(|line| line.strip_prefix("PAIRS "));
+        let pairs: Vec<(f64, f64)> = serde_json::from_str(line.context("no result")?)?;
+        Ok(Comparison::of((metric, "ms", 1e3), &pairs))
     };
-    let reload = || {
-        let time = "TIMEFORMAT=%R; { time systemctl daemon-reload; } 2>&1";
-        Ok(node1.run_ok(time)?.parse()?)
+    rows.iter().map(compare).collect()
+}
+
+/// Compares the wait of a client with that in a restart, for the services whose names contain `only`.
+pub(crate) fn restarts(rig: &Rig, only: &str, runs: u32) -> Result<Vec<Comparison>> {
+    let row = |service: &&str| {
+        let metric = format!("longest wait of a client of {service} ÷ that in a restart");
+        (metric, format!("bench_restarts.py {service} {runs}"))
     };
-    let row = |what: &str, baseline| {
-        compare(
-            (
-                &format!("total time of a small service ÷ {what}"),
-                "ms",
-                1e3,
-            ),
-            runs,
-            [&service, baseline],
-        )
-    };
-    Ok(vec![
-        row("that of its process alone, with TLS", &alone)?.at_most(3.0),
-        row("one `systemctl daemon-reload`", &reload)?,
-    ])
+    let names = RESTARTED.iter().filter(|name| name.contains(only));
+    measure(rig, ("bench-restarts", 1), &Vec::from_iter(names.map(row)))
+}
+
+/// Compares a small service with a job, and a group with its slowest member.
+pub(crate) fn costs(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
+    let small = "total time of a small service ÷ that of its process alone";
+    let group = "pause of six services ÷ that of the slowest alone";
+    // The move of a group takes minutes.
+    let rows = [(small, "small", runs), (group, "group", runs.div_ceil(2))];
+    let rows = rows
+        .map(|(metric, name, runs)| (metric.into(), format!("bench_services.py {name} {runs}")));
+    measure(rig, ("bench-services", 2), &rows)
 }
