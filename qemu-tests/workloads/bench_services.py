@@ -5,7 +5,16 @@
 import json
 import re
 
-from home_harness import custom_unit, free_ports, main, main_pid, migrate, run, runs_only_on, until
+from home_harness import (
+    custom_unit,
+    free_ports,
+    main,
+    main_pid,
+    migrate,
+    run,
+    runs_only_on,
+    until,
+)
 from stock_delays import SERVER, SKEW
 
 
