@@ -3,7 +3,6 @@
 """For src/bin/bench/services.rs: what systemd adds to the total time of a move, and what a group adds to the pause."""
 
 import json
-import re
 
 from home_harness import (
     custom_unit,
@@ -44,14 +43,13 @@ def small(runs: int) -> None:
 
 
 def pause_of(names: list[str], source: int) -> float:
+    """The downtime of a group is that of its last member to resume."""
     pids = [main_pid(source, name) for name in names]
     report = migrate(source, " ".join([SKEW, *(f"{name}.service" for name in names)]))
     for name, pid in zip(names, pids, strict=True):
         runs_only_on(1 - source, name, pid)
-    pauses = [int(time) / 1e6 for time in re.findall(r'"downtime_us": (\d+)', json.dumps(report))]
-    assert len(pauses) == len(names), report
-    print("RESULT", *names, pauses)
-    return max(pauses)
+    print("RESULT", *names, report["downtime_us"], "µs")
+    return report["downtime_us"] / 1e6
 
 
 def group(runs: int) -> None:
