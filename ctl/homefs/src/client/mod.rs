@@ -22,8 +22,8 @@ mod queue;
 mod read_ahead;
 mod replies;
 mod retries;
-pub(crate) mod sizes;
-mod state;
+mod sizes;
+pub(crate) mod state;
 mod writes;
 
 use crate::client::callers::Caller;

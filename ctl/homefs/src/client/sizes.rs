@@ -56,7 +56,7 @@ impl Client {
                 .is_some_and(|file| file.is_readable && file.side == self.side())
         };
         let Some(handle) = node.handles.iter().find(is_readable) else {
-            // Nobody sees this byte.
+            // No open file can read this byte before its page is dropped.
             return self.store_end(id, (last, Some(0)), reply);
         };
         let then = move |client: &mut Self, answer: Answered, reply| {
